@@ -46,7 +46,7 @@ pub(crate) enum HashComparison {
     Open,
 }
 
-/// The hashes of the last compactions: the member's own, and on the leader also those of the others.
+/// The state hashes at recent compactions. On the leader, this includes the hashes reported by followers.
 #[derive(Debug, Default)]
 pub(crate) struct ReportedHashes {
     own: BTreeMap<LogIndex, u64>,
@@ -110,7 +110,6 @@ impl ReportedHashes {
 pub(crate) struct Quarantine(watch::Sender<bool>);
 
 impl Quarantine {
-    /// Returns true while the member is quarantined.
     pub(crate) fn is_active(&self) -> bool {
         *self.0.borrow()
     }
@@ -126,7 +125,7 @@ impl Quarantine {
         }
     }
 
-    /// Subscribes to changes.
+    /// Subscribes to changes of the quarantine flag.
     pub(crate) fn watch(&self) -> watch::Receiver<bool> {
         self.0.subscribe()
     }
@@ -165,7 +164,7 @@ impl HashChecker {
             .expect("no task panics while holding the reported hashes")
     }
 
-    /// Compares a member's hash with the others, and takes any action that is not the sender's responsibility.
+    /// Compares a reported hash with those of the other members, and takes any action required of the leader.
     pub(crate) async fn hash_checker(&self, reported: StateHash) -> HashComparison {
         let members = self.consensus.members();
         let voters = members.iter().filter(|member| !member.is_learner);
@@ -200,7 +199,7 @@ impl HashChecker {
         verdict
     }
 
-    /// Returns true if this leader reaches a majority of the voters without the member.
+    /// Returns true if the leader can reach a quorum without `member`.
     fn can_do_without(&self, member: MemberId) -> bool {
         let membership = self.consensus.membership_view();
         let voters = || membership.members.iter().filter(|one| one.member.votes);

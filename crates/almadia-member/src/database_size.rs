@@ -1,6 +1,6 @@
-//! Reports a member's size as etcd's tools read it, and defragments on request.
+//! Reports the database size with etcd's semantics, and defragments on request.
 //!
-//! Those tools take size ÷ quota for how near writes are to being refused, and size − size in use for what a defragmentation frees.
+//! etcd's tools compute quota usage as size / quota, and reclaimable space as size minus size in use.
 
 use crate::maintenance::Sizes;
 use crate::member::Member;
@@ -15,20 +15,20 @@ const COMPACTION_POLL: Duration = Duration::from_millis(5);
 /// The largest quota that etcd's API can express, used for a volume that reports no size.
 const QUOTA_BYTES_MAX: u64 = i64::MAX as u64;
 
-/// The sizes in `Status` and in etcd's metrics. They count what the limit on writes counts, so they are not the size of the files.
+/// The database sizes reported in `Status` and etcd's metrics. They follow quota accounting, not file sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DatabaseSize {
     /// `in_use_bytes`, plus the garbage on disk if that counts against the quota.
     pub total_bytes: u64,
-    /// With a quota, the live keys and values. Without one, also the history that can be read.
+    /// The size of the live keys and values. If no quota is set, this includes uncompacted history.
     pub in_use_bytes: u64,
-    /// The total at which puts are rejected: the configured quota, or otherwise the total at which the volume is full.
+    /// The `total_bytes` at which puts are rejected: the configured quota, or else the size that fills the volume.
     pub quota_bytes: u64,
 }
 
 impl DatabaseSize {
-    /// The total is at least the size in use.
+    /// Creates a size report, raising `total_bytes` to at least `in_use_bytes`.
     pub fn new(total_bytes: u64, in_use_bytes: u64, quota_bytes: u64) -> Self {
         Self {
             total_bytes: total_bytes.max(in_use_bytes),
@@ -38,7 +38,7 @@ impl DatabaseSize {
     }
 }
 
-/// Why a defragmentation did not finish. The data is unchanged, and it may be repeated.
+/// An error from a defragmentation. The data is unchanged, and the operation can be retried.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DefragmentError {
@@ -51,7 +51,7 @@ pub enum DefragmentError {
 }
 
 impl Member {
-    /// The member's size, in etcd's terms.
+    /// Returns the database size with etcd's semantics.
     pub fn database_size(&self) -> DatabaseSize {
         let (view, files) = (self.view(), self.inner.storage.sizes());
         // An empty store has a size too: tools divide by it.
@@ -71,8 +71,8 @@ impl Member {
         DatabaseSize::new(total_bytes, in_use_bytes, quota_bytes)
     }
 
-    /// Returns when the space of all revisions that are compacted now is free. The member serves meanwhile. If the caller gives up, the
-    /// progress so far stays.
+    /// Reclaims the disk space of all revisions compacted so far, while the member continues to serve requests.
+    /// Cancelling the call does not undo completed work.
     ///
     /// # Errors
     /// [`DefragmentError`].
@@ -108,7 +108,7 @@ impl Member {
     }
 }
 
-/// Counts a defragmentation until it is dropped, also by a cancelled request.
+/// Decrements the gauge of running defragmentations on drop, including when the request is cancelled.
 struct DefragmentGuard<'a>(&'a Gauge);
 
 impl<'a> DefragmentGuard<'a> {

@@ -76,7 +76,7 @@ impl EventLog {
         self.0.lock().expect("no task panics while holding the event log")
     }
 
-    /// Records an event now.
+    /// Records an event with the current time.
     pub fn note(&self, what: MemberEvent, term: Term, committed: LogIndex) {
         let mut ring = self.ring();
         ring.written += 1;
@@ -127,7 +127,7 @@ pub enum Isolation {
     Over,
 }
 
-/// Records the events of `member` until its consensus ends; `installed` counts the snapshots that replaced its store.
+/// Records the events of `member` until consensus stops. `installed` counts installed snapshots.
 pub(crate) async fn observe(member: Member, mut installed: watch::Receiver<u64>) {
     let consensus = member.inner.consensus.clone();
     let (mut raft_status, mut sent) = (consensus.raft_status(), consensus.snapshots_sent());
@@ -189,7 +189,7 @@ fn between(seen: RaftStatus, now: RaftStatus, own: MemberId) -> Vec<MemberEvent>
     happened
 }
 
-/// One line for each member that has changed. An entry that only publishes names or ends a joint configuration has none.
+/// Describes each changed member in one line. Publishing a name and leaving joint consensus are not reported.
 fn changes(before: &[ClusterMember], now: &[ClusterMember]) -> Vec<String> {
     if before.is_empty() {
         return vec![in_words(now)];

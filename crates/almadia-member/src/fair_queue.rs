@@ -1,7 +1,7 @@
-//! Orders waiting work fairly: by priority, then by user, then by connection, in bytes.
+//! Implements byte-based fair queueing across priorities, users and connections.
 //!
-//! Writes, the memory of large responses and the delivery of streams all wait in a [`FairQueue`]. It is a tree with one
-//! level each for priority, user, connection and size, and every node schedules its children, the *flows*, in the same way:
+//! A [`FairQueue`] schedules writes, memory for large responses, and stream delivery. It is a tree with one level each
+//! for priority, user, connection and size. Every node schedules its children (*flows*) in the same way:
 //!
 //! - *Bulk* flows share bytes equally, by self-clocked fair queueing (Golestani, INFOCOM 1994).
 //! - A flow that starts with much less than the average backlog is *sparse*, and is served first, as in FQ-CoDel
@@ -13,22 +13,22 @@ use almadia_command::Priority;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hasher};
 
-/// A new bulk flow waits until each other flow has been served the cost of its first item, but no more than this.
+/// Maximum initial delay of a new bulk flow, in bytes served per flow. The delay is the cost of its first item.
 const QUANTUM_BYTES: u64 = 16 * 1024;
 
 /// A new flow is sparse if the average backlog is at least this many times the cost of its first item.
 const SPARSE_FACTOR: u64 = 4;
 
-/// A sparse flow becomes a bulk flow when it has queued more than this without ever being empty.
+/// A sparse flow becomes a bulk flow after queueing more than this many bytes without draining.
 const SPARSE_FLOW_BYTES_MAX: u64 = 256 * 1024;
 
-/// Sparse flows may be this far ahead of the bulk flows; then the bulk flows catch up.
+/// Maximum number of bytes by which sparse flows may get ahead of bulk flows.
 const SPARSE_LEAD_BYTES_MAX: u64 = 128 * 1024;
 
-/// Each priority gets this many times the bytes of the next lower one, so that none starves.
+/// Ratio between the bandwidth shares of adjacent priorities. Weighted shares prevent starvation.
 const PRIORITY_FACTOR: u64 = 8;
 
-/// The bounds of the size classes, in which the small items of a connection pass its own large ones.
+/// Size class boundaries. Size classes let small items overtake large items from the same connection.
 const SIZE_CLASS_BYTES: [u64; 2] = [4 * 1024, 64 * 1024];
 
 /// Costs are clamped to this value, so that sums cannot overflow.
@@ -40,18 +40,18 @@ const COST_MAX: u64 = u32::MAX as u64;
 pub struct ClientId {
     /// A hash of the user's name; 0 for all anonymous clients.
     pub user: u64,
-    /// Identifies the connection among those that are open.
+    /// The connection ID, unique among open connections.
     pub connection: u64,
 }
 
 impl ClientId {
-    /// The member itself.
+    /// The client ID for the member's internal work.
     pub(crate) const CLUSTER: Self = Self {
         user: u64::MAX,
         connection: 0,
     };
 
-    /// A connection of `user`, which is empty for an anonymous client.
+    /// Creates the ID for a connection of `user`. The user name is empty for anonymous clients.
     pub fn new(user: &str, connection: u64) -> Self {
         let hash = || {
             let mut hasher = DefaultHasher::new();
@@ -65,14 +65,14 @@ impl ClientId {
     }
 }
 
-/// Items that wait to be served. Those of one client, priority and size class are served in their order of arrival.
+/// A hierarchical fair queue. Items with the same client, priority and size class are served in FIFO order.
 #[derive(Debug)]
 pub struct FairQueue<T> {
     root: Node<T>,
     weight_min: u64,
 }
 
-/// The first item of a flow. It is valid until the queue changes.
+/// A handle to the first item of a flow, valid until the queue is modified.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct FlowHead {
@@ -93,7 +93,7 @@ struct Item<T> {
     value: T,
 }
 
-/// A leaf has only `items`, and every other node has none. No flow is empty.
+/// A node in the scheduling tree. Leaves hold only `items`, and inner nodes hold only non-empty flows.
 #[derive(Debug)]
 struct Node<T> {
     len: usize,
@@ -102,9 +102,9 @@ struct Node<T> {
     items: VecDeque<Item<T>>,
     flows: BTreeMap<u64, Box<Flow<T>>>,
     turns: BTreeMap<ServiceOrder, u64>,
-    /// The flows' weights, multiplied by their strides, with their keys.
+    /// The flow keys, ordered by weight times stride.
     weights: BTreeSet<(u64, u64)>,
-    /// The virtual time of the last bulk turn.
+    /// The virtual time at which a bulk flow was last served.
     now: u64,
     sequence: u64,
     sparse_lead: u64,
@@ -114,9 +114,9 @@ struct Node<T> {
 struct Flow<T> {
     node: Node<T>,
     turn: ServiceOrder,
-    /// Virtual time for each byte.
+    /// The virtual time charged per byte.
     stride: u64,
-    /// The cost of all items since the flow was last empty.
+    /// The total cost of the items queued since the flow was last empty.
     total_cost: u64,
 }
 
@@ -137,7 +137,8 @@ const BEFORE_BULK: ServiceOrder = ServiceOrder {
 const LOW_STRIDE: u64 = PRIORITY_FACTOR * PRIORITY_FACTOR;
 
 impl<T> FairQueue<T> {
-    /// An empty queue. An item weighs its cost, but at least `weight_min`, so that one limit bounds bytes and number.
+    /// Creates an empty queue. An item's weight is its cost, but at least `weight_min`, so that a weight limit bounds
+    /// both bytes and item count.
     pub fn new(weight_min: u64) -> Self {
         Self {
             root: Node::new(),
@@ -170,7 +171,7 @@ impl<T> FairQueue<T> {
         self.push_weighted(priority, client, cost, cost, value);
     }
 
-    /// Adds an item whose work, `cost`, differs from the `bytes` that it holds while it waits.
+    /// Adds an item whose scheduling `cost` differs from its size in memory, `bytes`.
     pub(crate) fn push_weighted(
         &mut self,
         priority: Priority,
@@ -188,7 +189,7 @@ impl<T> FairQueue<T> {
         );
     }
 
-    /// Offers the first item of each flow to `accepts`, in the order of service, until it accepts one.
+    /// Returns the first flow head, in service order, for which `accepts` returns true.
     pub fn find(&self, mut accepts: impl FnMut(&FlowHead, &T) -> bool) -> Option<FlowHead> {
         self.root.find(Path::default(), 0, false, &mut accepts)
     }
@@ -199,12 +200,12 @@ impl<T> FairQueue<T> {
         Some(item.value)
     }
 
-    /// Serves the next item.
+    /// Removes and returns the next item in service order.
     pub fn pop(&mut self) -> Option<T> {
         self.serve(self.find(|_, _| true)?)
     }
 
-    /// Removes the first item that `is_wanted` selects among those that were pushed with these arguments.
+    /// Removes the first item that was pushed with these arguments and matches `is_wanted`.
     pub fn withdraw(
         &mut self,
         priority: Priority,
@@ -219,12 +220,12 @@ impl<T> FairQueue<T> {
         Some(item.value)
     }
 
-    /// The client that causes an overload: the heaviest connection of the heaviest user.
+    /// Returns the connection with the most queued weight, of the user with the most queued weight.
     pub fn heaviest(&self) -> Option<ClientId> {
         self.heaviest_path().map(client_of)
     }
 
-    /// Removes the newest item of the heaviest flow.
+    /// Sheds load by removing the newest item of the flow with the most queued weight.
     pub fn shed(&mut self) -> Option<T> {
         let path = self.heaviest_path()?;
         Some(self.root.remove(&path, false, VecDeque::pop_back)?.value)
@@ -339,7 +340,7 @@ impl<T> Node<T> {
         })
     }
 
-    /// Removes the item that `pick` takes from the leaf at `path`. Only an item that `is_served` is charged to its flows.
+    /// Removes the item that `pick` selects from the leaf at `path`. Charges its flows only if `is_served` is set.
     fn remove(
         &mut self,
         path: &[u64],
@@ -363,7 +364,7 @@ impl<T> Node<T> {
         Some(item)
     }
 
-    /// Accounts for serving `cost` of a detached flow, and returns the flow's next turn.
+    /// Charges `cost` to a detached flow, and returns its new position in the service order.
     fn charge(&mut self, flow: &Flow<T>, cost: u64) -> ServiceOrder {
         if flow.turn.is_bulk {
             self.now = self.now.max(flow.turn.time);
@@ -399,7 +400,7 @@ impl<T> Node<T> {
         Some(flow)
     }
 
-    /// Drops an empty flow.
+    /// Inserts a detached flow into the schedule, or drops it if it is empty.
     fn attach(&mut self, key: u64, flow: Box<Flow<T>>) {
         if flow.node.len > 0 {
             self.turns.insert(flow.turn, key);

@@ -1,7 +1,7 @@
 //! Rejects commands that store data while disk, memory or quota is exhausted.
 //!
-//! The check comes before a command enters the log; a command in the log is applied everywhere. The gate closes in steps ([`Access`]),
-//! and opens again by itself.
+//! Commands are checked before they are appended, because all members must apply every committed entry. The write gate
+//! restricts commands in stages ([`Access`]), and reopens automatically.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -12,18 +12,18 @@ pub enum DiskSpace {
     /// All commands are accepted.
     #[default]
     Sufficient,
-    /// Commands that store data are rejected; those that free space continue.
+    /// Commands that store data are rejected; those that free space are accepted.
     Low,
     /// The WAL has no space for its next file: every command is rejected.
     Exhausted,
 }
 
-/// The limits besides the disk that close the gate.
+/// A resource limit, other than disk space, that can block writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceLimit {
-    /// The memory this member may use.
+    /// The member's memory budget.
     Memory,
-    /// The operator's bound on live data.
+    /// The configured quota for live data.
     Quota,
 }
 
@@ -45,11 +45,11 @@ pub(crate) enum Margin {
     Wide,
     /// The limit is near or reached: low-priority puts are rejected.
     Narrow,
-    /// The reserve beyond the limit is used up as well.
+    /// The limit is exceeded, and the reserve for high-priority writes is exhausted.
     Spent,
 }
 
-/// The commands that the gate admits, from all to none.
+/// The set of commands that the write gate admits, from least to most restrictive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Access {
     Everything,
@@ -66,9 +66,9 @@ pub(crate) enum Access {
 #[derive(Clone, Debug, Default)]
 pub struct SpaceGate {
     disk_space: Arc<AtomicU8>,
-    /// A bit for each limit that is reached.
+    /// Bitmask of the limits that have been reached.
     reached: Arc<AtomicU8>,
-    /// A bit for each resource whose margin is not wide, and for each whose margin is spent.
+    /// Bitmasks of the resources that are near or over their limit (`narrow`) and that have exhausted their reserve.
     narrow: Arc<AtomicU8>,
     spent: Arc<AtomicU8>,
     /// Whether any prefix has high priority.
@@ -87,7 +87,7 @@ impl SpaceGate {
         set_bit(&self.reached, limit.bit(), is_reached)
     }
 
-    /// Sets the margin of a limit, or with `None` that of the disk.
+    /// Sets the margin of `limit`, or of disk space if `limit` is `None`.
     pub(crate) fn set_margin(&self, limit: Option<ResourceLimit>, margin: Margin) {
         let bit = limit.map_or(DISK_BIT, ResourceLimit::bit);
         set_bit(&self.narrow, bit, margin != Margin::Wide);
@@ -103,13 +103,13 @@ impl SpaceGate {
         self.has_reserve.load(Ordering::Relaxed)
     }
 
-    /// Sets whether this member forwards its clients' commands despite its own lack of space or memory. A follower receives all
-    /// entries anyway, so while a majority has capacity, rejecting its own clients would save nothing.
+    /// Sets whether this member forwards its clients' commands despite its own lack of space or memory. A follower
+    /// receives all entries anyway, so while a majority has capacity, rejecting its own clients would save nothing.
     pub(crate) fn set_defers_to_leader(&self, defers: bool) {
         self.defers_to_leader.store(defers, Ordering::Relaxed);
     }
 
-    /// Returns true while a limit closes the gate.
+    /// Returns true if `limit` has been reached.
     pub fn is_reached(&self, limit: ResourceLimit) -> bool {
         self.reached.load(Ordering::Relaxed) & limit.bit() != 0
     }
@@ -119,17 +119,16 @@ impl SpaceGate {
         self.is_disk_low() || self.reached.load(Ordering::Relaxed) != 0
     }
 
-    /// Returns true while puts are rejected because of the disk.
+    /// Returns true while puts are rejected because disk space is low.
     pub fn is_disk_low(&self) -> bool {
         self.disk_space.load(Ordering::Relaxed) >= DiskSpace::Low as u8
     }
 
-    /// Returns true while every command is rejected.
     pub(crate) fn rejects_all_writes(&self) -> bool {
         self.disk_space.load(Ordering::Relaxed) >= DiskSpace::Exhausted as u8
     }
 
-    /// The commands that this member's own resources allow.
+    /// Returns the commands allowed by this member's own resource usage.
     pub(crate) fn access(&self) -> Access {
         if self.rejects_all_writes() {
             Access::Nothing
@@ -160,7 +159,7 @@ impl SpaceGate {
         self.has_reserve() && self.local_access() >= Access::Reserve
     }
 
-    /// Whether lease grants may use the reserve. A lease stays in memory, so they may not while memory is short.
+    /// Returns true if lease grants may use the reserve. They may not while memory is low, as leases stay in memory.
     pub(crate) fn admits_lease_grants(&self) -> bool {
         self.has_reserve() && !self.is_reached(ResourceLimit::Memory)
     }
@@ -183,7 +182,7 @@ mod tests {
     use almadia_command::{Command, Compact, DeleteRange, Kind, Operation, OperationKind, Put, Txn};
     use almadia_store::Store;
 
-    /// etcd's rule for NOSPACE: puts and transactions with a put are rejected, other commands continue.
+    /// Matches etcd's NOSPACE rule: only puts and transactions that contain a put are rejected.
     #[test]
     fn closed_gate_rejects_only_commands_that_store_data() {
         let put = || Operation {

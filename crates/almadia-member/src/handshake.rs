@@ -13,11 +13,11 @@ use almadia_consensus::Lane;
 pub use almadia_identity::NAME_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The version of the peer protocol that this release speaks. All versions have the same messages. Log entries
-/// and snapshots may be those of [`ClusterVersion::HISTORY`] from 2 on, and of [`ClusterVersion::QUOTA_ALLOWANCE`] from 3 on.
+/// The newest supported peer protocol version. All versions use the same messages. Version 2 adds support for log
+/// entries and snapshots of [`ClusterVersion::HISTORY`], and version 3 for [`ClusterVersion::QUOTA_ALLOWANCE`].
 pub const PROTOCOL_VERSION: u16 = 3;
 
-/// The oldest version of the peer protocol that this release still speaks.
+/// The oldest supported peer protocol version.
 pub const PROTOCOL_VERSION_MIN: u16 = 1;
 
 /// Maximum size of a hello or rejection frame, which bounds the memory that an unknown sender can use.
@@ -46,9 +46,9 @@ const KIND_REMOVED: u8 = 3;
 /// The handshake message, which identifies the sender and the intended recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// The newest protocol version that the sender knows.
+    /// The newest protocol version that the sender supports.
     pub version: u16,
-    /// The oldest protocol version that the sender knows.
+    /// The oldest protocol version that the sender supports.
     pub version_min: u16,
     /// The deployment that the sender is configured for.
     pub group: GroupId,
@@ -124,7 +124,7 @@ pub enum HelloRefusal {
         /// This member's group ID.
         ours: GroupId,
     },
-    /// The same deployment, but bootstrapped separately (for example before its data was wiped).
+    /// The peer is in the same deployment, but was bootstrapped separately (for example, before a data wipe).
     #[error(
         "cluster ID mismatch: {name} belongs to another cluster ({theirs}; this member belongs to {ours}); \
      check the peer URLs and data directories"
@@ -137,7 +137,7 @@ pub enum HelloRefusal {
         /// This member's cluster ID.
         ours: ClusterId,
     },
-    /// Without a cluster, only the bootstrap lane is allowed.
+    /// A member that has not joined a cluster may use only the bootstrap lane.
     #[error("{name} does not belong to a cluster yet")]
     NotFounded {
         /// The name of the member without a cluster.
@@ -185,14 +185,13 @@ pub enum HelloRefusal {
 }
 
 impl Hello {
-    /// The lane, if this release knows it.
+    /// Returns the lane, or `None` if this release does not support it.
     pub fn known_lane(&self) -> Option<Lane> {
         Lane::from_number(self.lane)
     }
 
-    /// Makes a member without a cluster match the expectations of `member`, because it is identified by address, as in
-    /// etcd. A joining member (`--initial-cluster-state existing`) need not know the cluster token or the current
-    /// member names.
+    /// Adapts a joining member's hello to match `member`. As in etcd, a joining member (`--initial-cluster-state
+    /// existing`) is identified by address, and need not know the cluster token or the current member names.
     pub fn join(&mut self, member: &Self) {
         let is_bootstrap = self.known_lane() == Some(Lane::Founding);
         if is_bootstrap && self.cluster.get() == 0 && member.cluster.get() != 0 {
@@ -206,8 +205,8 @@ impl Hello {
         self.encode_with(JOINS)
     }
 
-    /// Like [`Hello::encode`], for a connection that the listener may keep, and use with a hello of its own when it cannot dial the sender.
-    /// To an older release it is a connection that stays silent.
+    /// Like [`Hello::encode`], for a connection that the listener may keep and use in reverse, with its own hello, if
+    /// it cannot dial the sender. Older releases treat it as an idle connection.
     pub fn encode_offering(&self) -> Bytes {
         self.encode_with(OFFERS)
     }
@@ -226,7 +225,7 @@ impl Hello {
     /// Encodes the first frame.
     ///
     /// # Panics
-    /// When a name is longer than [`NAME_BYTES_MAX`]: the configuration has been checked for that.
+    /// If a name is longer than [`NAME_BYTES_MAX`], which configuration validation rules out.
     pub fn encode(&self) -> Bytes {
         let mut bytes = start(KIND_HELLO);
         bytes.put_u16_le(self.version);
@@ -248,9 +247,9 @@ impl Hello {
     }
 }
 
-/// The oldest protocol version that a member of a cluster with this version accepts. An earlier release could neither apply that
-/// cluster's log nor read its snapshots, so it must not receive them or vote. It may still ask for the cluster: a majority of
-/// empty members that got no response would bootstrap a second one.
+/// Returns the oldest protocol version accepted at `cluster_version`. Older releases cannot apply the cluster's log or
+/// read its snapshots, so they must not replicate or vote. They may still use the bootstrap lane, because a majority of
+/// empty members that got no response would bootstrap a second cluster.
 pub(crate) fn protocol_version_min(cluster_version: ClusterVersion, lane: u8) -> u16 {
     if cluster_version < ClusterVersion::HISTORY || lane == Lane::Founding as u8 {
         PROTOCOL_VERSION_MIN
@@ -273,24 +272,24 @@ pub fn encode_refusal(reason: &str) -> Bytes {
     bytes.freeze()
 }
 
-/// Encodes the message to a member that was removed from `cluster`.
+/// Encodes the frame that notifies a member of its removal from `cluster`.
 pub fn encode_removed(cluster: ClusterId) -> Bytes {
     let mut bytes = start(KIND_REMOVED);
     bytes.put_u64_le(cluster.get());
     bytes.freeze()
 }
 
-/// Returns true for the bytes of [`Hello::encode_joining`].
+/// Returns true if the frame was encoded by [`Hello::encode_joining`].
 pub fn is_joining(bytes: &[u8]) -> bool {
     has_purpose(bytes, JOINS)
 }
 
-/// Returns true for the bytes of [`Hello::encode_offering`].
+/// Returns true if the frame was encoded by [`Hello::encode_offering`].
 pub fn is_offering(bytes: &[u8]) -> bool {
     has_purpose(bytes, OFFERS)
 }
 
-/// Returns true for the bytes of [`Hello::encode_probing`].
+/// Returns true if the frame was encoded by [`Hello::encode_probing`].
 pub fn is_probing(bytes: &[u8]) -> bool {
     has_purpose(bytes, PROBES)
 }
@@ -299,7 +298,7 @@ fn has_purpose(bytes: &[u8], purpose: u8) -> bool {
     trailer(bytes).and_then(<[u8]>::first) == Some(&purpose)
 }
 
-/// The bytes after the fields of a hello.
+/// Returns the bytes that follow the fields of an encoded hello.
 fn trailer(mut bytes: &[u8]) -> Option<&[u8]> {
     let is_hello = bytes
         .try_get_u32()

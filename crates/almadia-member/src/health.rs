@@ -1,6 +1,6 @@
 //! Monitors this member's health, and reports it in the log and in metrics.
 //!
-//! Consensus judges health and moves leadership; this module supplies the resources that only the member knows.
+//! The consensus layer evaluates health and transfers leadership. This module reports resource usage to it.
 
 mod clock_log;
 mod election_log;
@@ -20,29 +20,28 @@ use std::time::Duration;
 use version_log::VersionLog;
 
 impl Member {
-    /// This member's health, at most 100 ms old.
+    /// Returns this member's health, which may be up to 100 ms stale.
     pub fn health(&self) -> Health {
         self.consensus().health()
     }
 
-    /// Sets this member's priority for leadership: among healthy voters, the one with the highest priority leads. The
-    /// default is 0.
+    /// Sets the leader priority (default 0). The healthy voter with the highest priority becomes the leader.
     pub fn set_leader_priority(&self, priority: u32) {
         self.consensus().set_leader_priority(priority);
     }
 
-    /// Sets the source of the time of day, in milliseconds since 1970, unless the member was started with one.
+    /// Sets the wall clock source, in Unix milliseconds. Has no effect if the member was started with one.
     pub fn set_wall_clock(&self, clock: fn() -> u64) {
         self.consensus().set_wall_clock(clock);
     }
 
-    /// The cluster clock in milliseconds since 1970, never before the time of the newest applied entry. `None` until a leader has
-    /// provided a time.
+    /// Returns the cluster time in Unix milliseconds, or `None` until a leader has provided it. The result is never
+    /// earlier than the timestamp of the last applied entry.
     pub fn now_ms(&self) -> Option<u64> {
         Some(self.consensus().clock().now_ms()?.max(self.view().time_ms()))
     }
 
-    /// Whether this member relies on its leader lease now. For the simulator, which checks that it never does so wrongly.
+    /// Returns true if this member currently relies on its leader lease. The simulator uses this to check safety.
     #[doc(hidden)]
     pub fn holds_leader_lease(&self) -> bool {
         self.consensus().leader_lease().is_some()
@@ -77,12 +76,12 @@ impl Member {
     }
 }
 
-/// Whether a member's own disk explains why it has no leader or receives no responses. Its log must not blame the peers then.
+/// Returns true if the local disk explains a missing leader or missing responses. Suppresses warnings about peers.
 pub(crate) fn waits_for_disk(health: &Health) -> bool {
     health.sync_latency >= Duration::from_millis(500)
 }
 
-/// Runs until consensus ends.
+/// Monitors the member's health until consensus stops.
 pub(crate) async fn monitor(member: Member) {
     let consensus = member.consensus();
     let (mut monitor, mut status) = (HealthMonitor::new(consensus.clone()), consensus.raft_status());

@@ -41,16 +41,16 @@ pub enum LeaderRequestKind {
     /// List up to [`LEASES_MAX`] leases in order of expiry, starting at the given offset.
     #[prost(uint64, tag = "4")]
     LeasesByExpiry(u64),
-    /// A change of the membership.
+    /// Change the membership.
     #[prost(message, tag = "10")]
     Membership(ChangeRequest),
     /// Get the cluster status.
     #[prost(bool, tag = "11")]
     ClusterStatus(bool),
-    /// Compares the member's state with the leader's.
+    /// Compare the member's state with the leader's.
     #[prost(message, tag = "20")]
     CompareState(StateHash),
-    /// Send the whole state to this member.
+    /// Send a snapshot of the leader's state to the member with this ID.
     #[prost(uint64, tag = "21")]
     SendState(u64),
     /// Get the recipient's own status. Any member can handle this request.
@@ -91,7 +91,7 @@ pub struct LeaseIds {
     pub leases: Vec<i64>,
 }
 
-/// The results of renewing several leases, in their order.
+/// The results of a batch of lease renewals, in request order.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct KeepAliveResults {
     /// The granted TTLs in seconds. 0 means that the lease does not exist, and -1 that the caller must retry.
@@ -310,7 +310,7 @@ impl LeaderClient {
         }
     }
 
-    /// `None` when the member stops. `is_sent` becomes true when a leader may have received the request.
+    /// Retries until the leader responds or the member stops (`None`). Sets `is_sent` once delivery is possible.
     async fn send_until_answered(
         &self,
         request: LeaderRequest,

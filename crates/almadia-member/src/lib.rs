@@ -1,7 +1,7 @@
 //! Runs one member: bootstrap, proposals, reads, leases, membership and maintenance.
 //!
-//! Generic over disk, peer network, clock and randomness, so that whole clusters run in a simulator. It never opens a socket. [`Member`] is
-//! the interface for the services and the program; [`bootstrap`] comes before there is a member.
+//! Generic over disk, peer network, clock and randomness, so that whole clusters run in a simulator. It never opens a
+//! socket. [`Member`] is the interface for the services and the binary. [`bootstrap`] runs before the member starts.
 
 pub mod access;
 mod admission;

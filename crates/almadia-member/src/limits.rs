@@ -1,21 +1,20 @@
 //! Bounds a member's memory and live data.
 //!
-//! When a limit is reached, the gate rejects commands that store data; it opens by itself when deletions and compaction have freed space.
-//! This module measures nothing itself and applies to proposing only, never to entries in the log.
+//! At a limit, the write gate rejects commands that store data until deletions and compaction free enough space. The
+//! caller supplies the measurements. Limits apply only to new proposals, never to entries already in the log.
 
 use crate::gate::{Margin, ResourceLimit, SpaceGate};
 
-/// Percentage of memory use at which the gate closes. Requests in flight, reads and the next checkpoint must fit into
-/// the rest.
+/// Memory usage, in percent, at which puts are rejected. The rest is for in-flight requests, reads and a checkpoint.
 const MEMORY_PERCENT: u64 = 85;
 
-/// Low-priority puts are rejected from this percentage of the level at which the gate closes.
+/// Threshold for rejecting low-priority puts, as a percentage of the threshold for normal puts.
 const LOW_PRIORITY_PERCENT: u64 = 90;
 
 /// Percentage of memory use up to which high-priority overwrites are accepted.
 const RESERVE_MEMORY_PERCENT: u64 = 93;
 
-/// From this percentage of a limit on, usage is checked more often.
+/// Usage, as a percentage of a limit, above which checks run more often.
 const NEAR_LIMIT_PERCENT: u64 = 70;
 
 /// The limits of a member. By default there are none.
@@ -27,17 +26,16 @@ pub struct Limits {
     pub memory: Option<MemoryBudget>,
 }
 
-/// The memory that this member may use, and a way to measure it.
+/// The member's memory limit and a callback that measures usage.
 pub struct MemoryBudget {
     /// The limit in bytes.
     pub bytes_max: u64,
-    /// Bytes in use now; `None` when the system does not report them.
+    /// Returns the current memory usage in bytes, or `None` if the system does not report it.
     pub used: Box<dyn Fn() -> Option<u64> + Send + Sync>,
 }
 
 impl Limits {
-    /// Updates the gate from the current usage. `index` is the size and budget of the key index. Returns true if no
-    /// limit is near.
+    /// Updates the gate from current usage. `index` is the key index's size and budget. True if no limit is near.
     pub(crate) fn check(&self, gate: &SpaceGate, live_bytes: u64, index: Option<(u64, u64)>) -> bool {
         let quota = self
             .live_bytes_max
@@ -66,7 +64,7 @@ impl Limits {
     }
 }
 
-/// The gate closes at `max`. The storage quota counts live data, so overwrites never use up its reserve.
+/// Classifies `used` relative to the limit `max`. The quota counts live data, so overwrites never exhaust its reserve.
 fn margin(limit: ResourceLimit, used: u64, max: u64) -> Margin {
     if limit == ResourceLimit::Memory && used >= max / MEMORY_PERCENT * RESERVE_MEMORY_PERCENT {
         Margin::Spent
@@ -77,7 +75,7 @@ fn margin(limit: ResourceLimit, used: u64, max: u64) -> Margin {
     }
 }
 
-/// The gate opens only a sixteenth below the limit, so that it does not flap.
+/// Checks a limit with hysteresis: once reached, it clears only when usage falls 1/16 below `max`.
 fn is_reached(used: u64, max: u64, was_reached: bool) -> bool {
     let opens_below = if was_reached { max - max / 16 } else { max };
     used >= opens_below

@@ -107,7 +107,7 @@ fn describe(entry: &Entry) -> String {
     }
 }
 
-/// The command, followed by its time and its author in parentheses where the entry has them.
+/// Describes the command, followed by the entry's timestamp and author in parentheses, if present.
 fn describe_content(content: &almadia_command::Entry) -> String {
     let control = content.control.as_ref().and_then(|control| control.kind.as_ref());
     let command = control.map_or_else(|| describe_command(&content.command), describe_control);

@@ -1,6 +1,6 @@
 //! Runs a member's background work: checkpoints, purges, compaction, garbage collection, disk space checks.
 //!
-//! The work runs on the storage thread or in slices, so it does not delay requests.
+//! The work runs on the storage thread or in small increments, so it does not delay requests.
 
 mod reclaim;
 mod repair;
@@ -45,18 +45,18 @@ const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
 /// Polling interval for free disk space, unless space is ample.
 const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Space is ample at this many times the headroom: no client writes that much between two slow checks.
+/// Free space is ample above this multiple of the headroom. Clients cannot write that much between two slow checks.
 const AMPLE_SPACE_FACTOR: u64 = 16;
 
 metrics! {
-    /// Sizes of files, volume and memory, as of the last round of maintenance.
+    /// File, volume and memory sizes as of the last maintenance pass.
     #[derive(Clone, Debug)]
     pub struct Sizes {
         pub disk_bytes: Gauge
             => "almadia_data_files_bytes", "Size in bytes of the store's segment files and manifest, excluding the WAL (see almadia_wal_bytes).";
         /// Bytes that a defragmentation would free.
         pub reclaimable_bytes: Gauge;
-        /// Free bytes that writes may use before the gate closes.
+        /// Bytes that can be written before puts are rejected.
         pub writable_bytes: Gauge;
         /// Defragmentations in progress.
         pub defragmentations: Gauge;
@@ -76,13 +76,13 @@ metrics! {
             => "almadia_memory_budget_bytes", "Memory budget of this member in bytes; 0 if unlimited.";
         pub oldest_view_age_s: Gauge => "almadia_oldest_view_age_seconds",
             "Time in seconds for which the oldest view of the store in use has been outdated. Such a view keeps deleted data in memory and on disk.";
-        /// The operator's quota; 0 for none.
+        /// The configured quota, or 0 if there is none.
         pub quota_bytes: Gauge;
     }
 }
 
 impl Sizes {
-    /// Measures the store's files. Runs on the storage thread, so that an older measurement never replaces a newer one.
+    /// Updates the file size metrics. Runs on the storage thread, so that updates cannot be reordered.
     pub(crate) fn measure_files(&self, keeper: &DiskStore, view: &View) {
         self.disk_bytes.set(keeper.disk_bytes() + keeper.manifest_bytes());
         self.segments.set(keeper.segment_count() as u64);
@@ -107,7 +107,7 @@ pub struct Maintenance {
     pub disk: Arc<dyn Disk>,
     /// The write gate that this task controls.
     pub gate: SpaceGate,
-    /// Further limits that close the gate.
+    /// The memory and quota limits.
     pub limits: Limits,
     /// [`CHECKPOINT_BYTES`], or less in a simulation.
     pub checkpoint_bytes: u64,
@@ -118,7 +118,7 @@ pub struct Maintenance {
 }
 
 impl Maintenance {
-    /// Runs until consensus ends.
+    /// Runs maintenance until consensus stops.
     pub async fn run(self) {
         let files = DiskState::default();
         tokio::select! {
@@ -197,7 +197,7 @@ impl Maintenance {
         last.at.elapsed() >= CHECKPOINT_AGE || bytes >= bytes_max || frees_space
     }
 
-    /// The last entry that no lagging member needs.
+    /// Returns the highest index that can be purged without affecting lagging members.
     fn unneeded_by_peers(&self, applied: LogIndex, retention: &LogRetention) -> LogIndex {
         let usage = LogUsage {
             applied,
@@ -230,8 +230,8 @@ impl Maintenance {
         }
     }
 
-    /// `previous` is the regular checkpoint before the last. Those for eviction come more often, and must not shorten the log that a late
-    /// follower can catch up from.
+    /// Purges the log. `previous` is the second most recent regular checkpoint. Eviction checkpoints are more frequent
+    /// and are ignored, so that they do not shorten the log available to lagging followers.
     async fn purge(&self, previous: LogIndex, retention: &mut LogRetention) -> Result<(), ConsensusStopped> {
         let progress = self.consensus.progress();
         retention.sample(progress.purged, progress.last, self.wal.counters().bytes);
@@ -277,12 +277,12 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Watches the free space separately from the work, which may take long: one check is one cheap system call.
+    /// Polls free disk space independently of slow maintenance work. Each check is one cheap system call.
     ///
-    /// Commands that have passed the gate when it closes are not stopped: at most a full proposal queue, in practice those
-    /// that arrive between two checks. They go into the current segment, the spare files that are ready (2 or more) and those that the
-    /// writer makes itself within the headroom. A follower takes what its leader accepts, and the leader's disk may be larger: the
-    /// follower's log waits when even those files are full.
+    /// Commands admitted before the gate closes are still written: at most a full proposal queue, and in practice those
+    /// that arrive between two checks. They use the current segment, the preallocated spare files (2 or more), and
+    /// files that the WAL writer creates within the headroom. A follower must store everything that the leader accepts,
+    /// and the leader's disk may be larger, so the follower's WAL blocks once these files are full.
     async fn watch(&self, files: &DiskState) {
         let quota = self.limits.live_bytes_max.unwrap_or(0);
         self.sizes.quota_bytes.set(quota);
@@ -333,7 +333,7 @@ impl Maintenance {
         self.limits.check(&self.gate, view.sizes().live_bytes, index)
     }
 
-    /// A log without space for its next file acknowledges nothing: the operator must be alerted.
+    /// Alerts the operator if the WAL has no space for its next file, because the member then acknowledges nothing.
     fn check_wal(&self, files: &DiskState) {
         let waits = self.wal.waits_for_room();
         if set_flag(&files.log_waits, waits) {
@@ -402,10 +402,10 @@ impl Maintenance {
     }
 }
 
-/// The results that [`Maintenance::work`] passes to [`Maintenance::watch`], and the flags for messages that were logged already.
+/// State shared by [`Maintenance::work`] and [`Maintenance::watch`], including flags that deduplicate log messages.
 #[derive(Debug, Default)]
 struct DiskState {
-    /// Bytes of log that the last checkpoint made superfluous, counted since the start.
+    /// The number of WAL bytes written since startup that the last checkpoint covers.
     saved_bytes: AtomicU64,
     /// The last attempt to prepare spare files failed.
     spares_fail: AtomicBool,
@@ -421,14 +421,14 @@ fn set_flag(flag: &AtomicBool, value: bool) -> bool {
     flag.swap(value, Ordering::Relaxed) != value
 }
 
-/// The growth of the log after which a member makes its next checkpoint: `bytes_max`, less a jitter of up to a
-/// quarter. All members have the same log, so without jitter their disks and apply threads would be busy at the same time.
+/// Returns the log growth that triggers the next checkpoint: `bytes_max` minus up to 25% jitter. All members have the
+/// same log, so without jitter their disks and apply threads would be busy at the same time.
 fn checkpoint_bytes(bytes_max: u64, own: MemberId, last: LogIndex) -> u64 {
     let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((own.0, last.0));
     bytes_max - hash % (bytes_max / 4).max(1)
 }
 
-/// The last request for a checkpoint.
+/// The most recent checkpoint request.
 struct CheckpointRequest {
     at: Instant,
     bytes: u64,

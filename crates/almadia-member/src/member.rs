@@ -1,6 +1,6 @@
-//! Defines `Member`, the handle of a running member: propose, read, inspect, stop.
+//! Defines `Member`, the handle for proposing commands, reading state and stopping a running member.
 //!
-//! Everything here runs on the disk, network and clock that it received; it opens no socket and reads no file by itself. Cheap to clone.
+//! All I/O and time go through the injected disk, network and clock. The handle is cheap to clone.
 
 use crate::access::auth_state::AuthState;
 use crate::admission::SubmitError;
@@ -39,7 +39,7 @@ pub struct Member {
     pub(crate) inner: Arc<Inner>,
 }
 
-/// The parts of a member. Each keeps its state private to its own module.
+/// The member's components. Each keeps its state private to its own module.
 pub(crate) struct Inner {
     pub(crate) consensus: Consensus,
     pub(crate) proposals: ProposalQueue,
@@ -145,7 +145,7 @@ pub struct Status {
     /// The size of the segment files, but at least `live_bytes`, because recent data is only in the log. The difference
     /// between the two is garbage.
     pub disk_bytes: u64,
-    /// Size of the data that can still be read.
+    /// The size of the readable data, including uncompacted history.
     pub live_bytes: u64,
     /// Whether writes are rejected because the disk is nearly full.
     pub no_space: bool,
@@ -170,8 +170,8 @@ impl Member {
         Ok(self.submit(command.into(), ClientId::default()).await?)
     }
 
-    /// Like [`Member::propose`], for an entry with an author or a control command. Under overload, `client` gets its fair share. The
-    /// member sets the entry's time.
+    /// Like [`Member::propose`], for an entry with an author or a control command. Under overload, `client` gets its
+    /// fair share. The member sets the entry's time.
     ///
     /// # Errors
     /// [`SubmitError`].
@@ -242,7 +242,7 @@ impl Member {
         }
     }
 
-    /// Waits until [`Member::view`] shows everything that was acknowledged, anywhere, before this call.
+    /// Waits until [`Member::view`] reflects all writes that any member acknowledged before this call.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -281,7 +281,7 @@ impl Member {
         self.inner.consensus.scheduler()
     }
 
-    /// The newest published view.
+    /// Returns the latest published view.
     pub fn view(&self) -> Arc<View> {
         self.inner.consensus.view()
     }
@@ -330,7 +330,7 @@ impl Member {
         }
     }
 
-    /// The index up to which this member knows the log to be committed: as in [`Member::status`], but cheaper.
+    /// Returns the commit index. Cheaper than [`Member::status`].
     pub fn committed(&self) -> LogIndex {
         self.inner.consensus.progress().committed
     }
@@ -387,11 +387,10 @@ impl Member {
         }
     }
 
-    /// Makes a checkpoint now and purges all log entries that it covers. For tests, and for callers that must force a follower to take a
-    /// snapshot.
+    /// Takes a checkpoint and purges all log entries that it covers. Used by tests, and to force a snapshot transfer.
     ///
     /// # Errors
-    /// When consensus has ended.
+    /// Fails if consensus has stopped.
     pub async fn checkpoint_and_purge_all(&self) -> Result<(), almadia_consensus::ConsensusStopped> {
         let consensus = &self.inner.consensus;
         let applied = self.view().applied().0;
@@ -433,8 +432,7 @@ impl Member {
         }
     }
 
-    /// Transfers leadership if this member is the leader, then stops consensus. All acknowledged entries are already
-    /// synced.
+    /// Transfers leadership, if held, and stops consensus. All acknowledged entries are already synced.
     pub async fn shutdown(&self) {
         self.resign().await;
         // Consensus may be waiting for the sync of a vote, or begin to wait while it ends; without free space that would never finish.
@@ -457,7 +455,7 @@ impl Member {
         self.inner.storage.keeper().end().await;
     }
 
-    /// This member's phase, once it belongs to a cluster and runs.
+    /// Returns the lifecycle phase of this running member.
     pub fn phase(&self) -> Phase {
         if self.inner.membership.is_removed() {
             Phase::Removed

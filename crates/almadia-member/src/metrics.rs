@@ -1,4 +1,4 @@
-//! Counts commands and reads, and writes all metrics of a member.
+//! Defines the request metrics, and exports all metrics of a member.
 
 use crate::gate::ResourceLimit;
 use crate::member::Member;
@@ -57,7 +57,7 @@ impl Member {
         }
     }
 
-    /// The size of the largest snapshot that fits on a follower which has just rejected one from this member for lack of disk space.
+    /// Returns the largest snapshot size that fits on a follower that recently rejected one for lack of disk space.
     pub fn snapshot_bytes_max(&self) -> Option<u64> {
         self.inner.consensus.snapshot_bytes_max()
     }
@@ -75,7 +75,7 @@ impl Member {
         self.database_size().quota_bytes
     }
 
-    /// Writes everything that is measured below the API. It takes no lock that a request waits for.
+    /// Writes all metrics below the API layer, without taking any lock that blocks requests.
     pub fn write_metrics(&self, writer: &mut MetricsWriter) {
         self.inner.consensus.metrics().write_all(writer);
         self.inner.proposals.metrics().write(writer, &[]);

@@ -18,7 +18,7 @@ const REPLICA_INFIX: &str = "-replica-";
 /// The pattern of member names and peer URLs, which is the same on all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberNamePattern {
-    /// The text before the ordinal in a name, and the text after it.
+    /// The text before and after the ordinal in a name.
     name: (String, String),
     /// The text before and after the ordinal in a peer URL.
     url: (String, String),
@@ -129,7 +129,7 @@ impl MemberNamePattern {
             .collect()
     }
 
-    /// The common part of all names, without the dash before the ordinal: the StatefulSet's name.
+    /// Returns the StatefulSet name: the common prefix of all member names, without the trailing dash.
     pub fn set_name(&self) -> &str {
         self.name.0.trim_end_matches('-')
     }

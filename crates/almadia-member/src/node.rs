@@ -5,7 +5,7 @@
 //!
 //! 1. [`Node::open`] loads or generates the member ID that the process presents to peers.
 //! 2. [`OpenedNode::connect`] accepts peer connections. Only bootstrap requests are served until the member runs.
-//! 3. [`JoiningNode::start`] waits until the member belongs to a cluster, opens the log and store, and starts the member.
+//! 3. [`JoiningNode::start`] waits until the member belongs to a cluster, opens its log and store, and starts it.
 //! 4. [`Node::run`] serves clients until the member stops, leaves its cluster, or fails.
 
 mod force_new_cluster;
@@ -65,7 +65,7 @@ pub type Random = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// The configuration of a member.
 pub struct NodeOptions {
-    /// The deployment: `--initial-cluster-token`.
+    /// The deployment ID, derived from `--initial-cluster-token`.
     pub group: GroupId,
     /// `--name`.
     pub name: String,
@@ -73,7 +73,7 @@ pub struct NodeOptions {
     pub state: InitialState,
     /// `--initial-cluster`, including this member.
     pub initial: Vec<InitialPeer>,
-    /// The name pattern of a cluster whose members follow from the target size. `None` if `initial` lists all members.
+    /// The member name pattern of a self-managed cluster, or `None` if `initial` lists all members.
     pub set: Option<MemberNamePattern>,
     /// Whether the leader adds, replaces and removes members automatically.
     pub is_unattended: bool,
@@ -85,14 +85,14 @@ pub struct NodeOptions {
     pub settings: Settings,
     /// The request timeout, after which the outcome is reported as unknown.
     pub request_limit: Duration,
-    /// Disk and memory that the member may use.
+    /// The disk and memory limits.
     pub limits: Limits,
     /// The runtime for consensus and peer connections, separate from the client runtime.
     pub consensus_runtime: Handle,
 }
 
 impl NodeOptions {
-    /// The defaults for a member that bootstraps a cluster, on the current runtime.
+    /// Returns the default options for a member that bootstraps a cluster on the current runtime.
     pub fn new(group: GroupId, name: String) -> Self {
         Self {
             group,
@@ -149,13 +149,13 @@ pub enum NodeError {
          writes. Restore wal/, or empty the whole data directory to rejoin as a new member"
     )]
     LogMissing {
-        /// The evidence that there was a log.
+        /// A description of the store, which shows that a WAL existed.
         store: String,
     },
     /// The store cannot be read.
     #[error("failed to open the store: {0}")]
     Store(#[from] StorageError),
-    /// The keys alone take more than the memory budget.
+    /// The key index alone exceeds the memory budget.
     #[error(
         "the memory budget is {budget_bytes} bytes, but the key index alone needs {index_bytes} bytes; \
          set --memory-budget-bytes to {} or more",
@@ -227,14 +227,14 @@ impl OpenedNode {
         &self.peer_identity
     }
 
-    /// Sets the name that the membership and clients see, if it differs from [`NodeOptions::name`], by which a bootstrap knows the member.
+    /// Overrides the name shown in the membership and to clients. Bootstrap still uses [`NodeOptions::name`].
     #[must_use]
     pub fn with_published_name(mut self, name: Option<String>) -> Self {
         self.published_name = name;
         self
     }
 
-    /// Sets this member's input to the cluster clock. If a majority has none, log entries have no time.
+    /// Sets the wall clock that feeds the cluster clock. If a majority has none, log entries have no timestamps.
     #[must_use]
     pub fn with_wall_clock(mut self, wall_clock: WallClock) -> Self {
         self.start_options.wall_clock = Some(wall_clock);
@@ -248,8 +248,8 @@ impl OpenedNode {
         self
     }
 
-    /// Sets `--read-replica`: the member serves all requests as a learner. In a set, its name must be that of a replica
-    /// ([`MemberNamePattern::replica_ordinal`]), and the target size that it starts with is the number of replicas.
+    /// Sets `--read-replica`: the member serves all requests as a learner. In a self-managed cluster, its name must
+    /// match [`MemberNamePattern::replica_ordinal`], and its target size is the number of replicas.
     #[must_use]
     pub fn with_read_replica(mut self, is_read_replica: bool) -> Self {
         self.is_read_replica = is_read_replica;
@@ -262,7 +262,7 @@ impl OpenedNode {
             .filter(|_| self.options.is_unattended)
     }
 
-    /// Applies large or costly batches on this runtime instead of that of consensus. It needs timers.
+    /// Applies large or expensive batches on `runtime` instead of the consensus runtime. Timers must be enabled.
     #[must_use]
     pub fn with_apply_runtime(mut self, runtime: Handle) -> Self {
         self.start_options.apply_runtime = Some(runtime);
@@ -276,7 +276,7 @@ impl OpenedNode {
         self
     }
 
-    /// Attaches the peer network. [`JoiningNode::acceptor`] handles inbound connections, and `network` dials outbound ones.
+    /// Attaches the peer network. [`JoiningNode::acceptor`] handles inbound connections, and `network` dials peers.
     ///
     /// # Errors
     /// [`NodeError::Founding`].
@@ -523,8 +523,7 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until a stop is requested or only this member's clients block its removal. Then marks the member as not
-    /// ready and transfers leadership.
+    /// Waits for a stop request or a scale-down drain, then marks the member as not ready and transfers leadership.
     async fn resign(&self, stop: &watch::Receiver<bool>) {
         tokio::select! {
             biased;
@@ -578,7 +577,7 @@ impl Node {
     }
 }
 
-/// Returns when a stop is requested.
+/// Waits until a stop is requested.
 async fn requested(stop: &watch::Receiver<bool>) {
     if stop.clone().wait_for(|stop| *stop).await.is_err() {
         // Nothing is left that could request it.

@@ -1,8 +1,8 @@
 //! Decides how long a batch of writes or reads waits for the previous one.
 //!
-//! Costs are per batch and hardly per request. So the requests that arrive during one batch make the next: with many clients batches grow,
-//! and a lone client never waits. When batches are slow, because of a long round trip or a slow disk, that would add a whole round to each
-//! request. Then they overlap.
+//! Most costs are per batch, so requests that arrive while one batch is in flight form the next. Batches grow with
+//! concurrency, and a single client never waits. With high network or disk latency, this would add a full round to each
+//! request, so slow batches are pipelined instead.
 
 use std::time::Duration;
 use tokio::time::Instant;
@@ -10,12 +10,12 @@ use tokio::time::Instant;
 /// Tracks whether the batches of one queue should overlap.
 #[derive(Debug, Default)]
 pub(crate) struct BatchOverlap {
-    /// The last batch outlasted its limit. Only then is a timer set: a short one costs a system call and often a wake-up.
+    /// Whether the last batch exceeded its limit. A timer is set only then, as it costs a syscall and often a wake-up.
     is_slow: bool,
 }
 
 impl BatchOverlap {
-    /// Waits until a batch is `done`, but only for `limit` if the previous batch was slow. Returns whether it is done.
+    /// Waits for `done`, with a timeout of `limit` if the previous batch was slow. Returns false on timeout.
     pub(crate) async fn wait(&mut self, limit: Duration, done: impl Future) -> bool {
         let started_at = Instant::now();
         let is_done = if self.is_slow {

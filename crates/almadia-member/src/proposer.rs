@@ -28,18 +28,17 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use window::{Capacity, SendWindow};
 
-/// Time after which a batch counts as slow and the next may overlap it. Large batches get more time, because they are
-/// CPU-bound.
+/// Time after which the next batch may overlap a slow one. Large batches get more time, because they are CPU-bound.
 const OVERLAP_AFTER: Duration = Duration::from_millis(1);
 const OVERLAP_AFTER_PER_COMMAND: Duration = Duration::from_micros(30);
 
-/// Batches overlap only while fewer commands than this have no outcome.
+/// Limit on pending commands, at which batches stop overlapping.
 const UNDECIDED_MAX: usize = 2 * BATCH_MAX;
 
 /// Maximum time that a batch waits for the previous one.
 const BATCH_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The queue counts as shared for this long after the commands of two users have followed each other.
+/// Time for which the queue is considered shared after consecutive commands came from different users.
 const SHARED_FOR: Duration = Duration::from_secs(2);
 
 type Batch = Vec<Queued<QueuedProposal>>;
@@ -52,8 +51,8 @@ impl RejectionSink for LocalRejections {
     }
 }
 
-/// Starts the task on `runtime` and returns its queue. On the runtime of consensus, a whole batch is handed over before consensus wakes up,
-/// and enters the log as one. A caller waits `timeout` for an outcome.
+/// Spawns the proposer on `runtime` and returns its queue. On the consensus runtime, each batch is handed over before
+/// consensus wakes up, and is appended as a unit. Callers wait up to `timeout` for an outcome.
 pub fn start(
     runtime: &Handle,
     own: MemberId,
@@ -103,7 +102,7 @@ struct Proposer {
     shared_until: Option<Instant>,
 }
 
-/// Closes first, so that a caller that queues a command after the backlog was cleared notices it.
+/// Closes the channel before clearing the backlog, so that a caller that queues a command later detects the stop.
 impl Drop for Proposer {
     fn drop(&mut self) {
         self.wake.close();
@@ -176,8 +175,8 @@ impl Proposer {
         }
     }
 
-    /// Waits until as many commands are queued as were pending when a batch of `sent_count` was applied. Clients that
-    /// write in a loop then share one round instead of alternating between two, and need no timer.
+    /// Waits until as many commands are queued as were pending when the last batch (`sent_count` commands) was applied.
+    /// Closed-loop clients then share one round instead of alternating between two, and need no timer.
     async fn wait_for_writers(&mut self, sent_count: usize, sent_at: Instant) {
         let applied_at = self.waiters.last_applied_at();
         let arrived_count = self
@@ -205,7 +204,7 @@ impl Proposer {
         }
     }
 
-    /// Waits until a command is queued or settled, or a pause ends. `None` when no caller is left.
+    /// Waits until a command is queued or resolved, or a pause ends. Returns `None` if all senders were dropped.
     async fn wait_for_change(&mut self) -> Option<()> {
         let pause = async {
             tokio::time::sleep_until(self.window.costly_pause_end()?).await;
@@ -240,7 +239,7 @@ impl Proposer {
         capacity
     }
 
-    /// The queue may hold more than the whole reserve, so commands that have passed the gate are checked again.
+    /// Rechecks admitted commands against the write gate, because the queue may hold more data than the reserve.
     fn reject_late(&self, batch: &mut Batch) {
         if self.inbox.admission.gate().guards_reserve() {
             for queued in batch.extract_if(.., |queued| queued.command.yields_to_reserve) {
@@ -249,8 +248,8 @@ impl Proposer {
         }
     }
 
-    /// Waits until the batch with these tickets is settled. Ends early when the leader changes: proposals for a new leader must not wait
-    /// for the old one's. Also ends after [`BATCH_WAIT_MAX`]: one stuck proposal must not hold up all others.
+    /// Waits until the batch is resolved. Returns early on a leader change or after [`BATCH_WAIT_MAX`], so that new
+    /// proposals are not blocked by those sent to a former leader, or by a single stuck proposal.
     async fn settled_or_changed(&mut self, batch: RangeInclusive<Ticket>) {
         tokio::select! {
             () = self.waiters.settled(batch) => {}

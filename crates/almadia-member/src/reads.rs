@@ -1,7 +1,7 @@
-//! Confirms linearizable reads: one round for all reads that wait.
+//! Confirms linearizable reads, batching all pending reads into one ReadIndex round.
 //!
-//! The leader confirms with a majority, a follower asks the leader; then the read waits until this member has applied
-//! everything that was committed at that moment. No disk write, and no work per read except a wake-up.
+//! The leader confirms its commit index with a quorum, and followers request that index from the leader. A read then
+//! waits until the index is applied locally. This needs no disk write, and only one wake-up per read.
 
 mod pending;
 
@@ -51,10 +51,10 @@ enum ApplyWaitResult {
     Stopped,
 }
 
-/// Delays reads until this member's view is new enough for them.
+/// Delays linearizable reads until the local view is up to date.
 pub(crate) struct ReadQueue {
     pending: Arc<PendingReads>,
-    /// Starts a round. The task ends when this is dropped.
+    /// Wakes the task to start a round. The task exits when this sender is dropped.
     wake: mpsc::Sender<()>,
     applied: watch::Receiver<LogIndex>,
     recovered: watch::Receiver<bool>,
@@ -144,13 +144,13 @@ impl ReadQueue {
         *self.recovered.borrow()
     }
 
-    /// Waits until this member has applied the log up to `index`; false when it stops before.
+    /// Waits until the log is applied up to `index`. Returns false if the member stops first.
     pub(crate) async fn applied(&self, index: LogIndex) -> bool {
         let mut applied = self.applied.clone();
         applied.wait_for(|applied| *applied >= index).await.is_ok()
     }
 
-    /// The number of reads that wait for a confirmation.
+    /// Returns the number of reads awaiting confirmation.
     pub(crate) fn queued(&self) -> usize {
         self.pending.len()
     }
@@ -230,7 +230,7 @@ impl ReadIndexTask {
         }
     }
 
-    /// Obtains a read index and waits until it is applied. With `reads`, it stops retrying when none of them waits.
+    /// Obtains a read index and waits until it is applied. Stops retrying once no caller is waiting for `reads`.
     async fn confirm(&self, reads: Option<Watermark>) -> Result<(), ReadError> {
         let (started_at, mut standing) = (Instant::now(), self.consensus.standing());
         loop {

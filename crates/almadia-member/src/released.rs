@@ -1,4 +1,4 @@
-//! Names of earlier releases, kept for programs written against them.
+//! Re-exports items under their former names for backward compatibility.
 
 use crate::Member;
 use crate::membership::reconcile::ClusterStatus;
@@ -17,12 +17,12 @@ pub use crate::{AppliedCommand as Applied, ChangeResult as Changed, LeaderState 
 #[doc(hidden)]
 pub use crate::{handshake as hello, log_dump as log, name_pattern as naming};
 
-/// Now in `almadia_identity`.
+/// Items that moved to `almadia_identity`.
 pub mod identity {
     pub use almadia_identity::{IDENT_FILE, Identity, IdentityError, InitialMember};
 }
 
-/// Now `almadia_identity::restore`.
+/// The former name of `almadia_identity::restore`.
 pub mod restoring {
     pub use almadia_identity::restore::{
         MemberRestoreError as RestoringError, RestoreOptions as Wishes, RestoredMember as Restored, restore,

@@ -71,7 +71,7 @@ pub struct MemberOptions {
     pub consensus_runtime: Handle,
 }
 
-/// The services of a leader, and the client that every member calls the leader with.
+/// The leader-side services, and the client for sending requests to the leader.
 struct LeaderServices {
     hash_checker: HashChecker,
     change_service: ChangeService,
@@ -140,7 +140,7 @@ struct HealthSignals {
     sizes: Arc<Sizes>,
 }
 
-/// Starts the tasks that maintain log, store and disk.
+/// Starts the log, store and disk maintenance tasks.
 fn start_maintenance(
     own: MemberId,
     runtime: &Handle,
@@ -278,7 +278,7 @@ impl Member {
         Ok(member)
     }
 
-    /// Spawns the tasks that monitor health, and keep the event log and this member's entry in the membership.
+    /// Spawns the health monitor, event log and membership maintenance tasks.
     fn spawn_tasks(&self, installed: watch::Receiver<u64>, changes: ChangeService) {
         let runtime = &self.inner.consensus_runtime;
         runtime.spawn(auth_state::track(self.clone()));

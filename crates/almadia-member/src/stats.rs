@@ -1,4 +1,4 @@
-//! Collects a member's statistics in one struct, for programs written against earlier releases.
+//! Collects a member's statistics in one struct for backward compatibility.
 //!
 //! New code writes metrics with [`Member::write_metrics`].
 

@@ -1,6 +1,6 @@
 //! Reports the cluster version, and checks that all peers support the import commands.
 //!
-//! A member stops at an entry that it cannot apply. Imports predate the cluster version, so they have their own check.
+//! A member stops at an entry that it cannot apply. Imports predate cluster versions, so they need a separate check.
 
 use crate::forward::wire::ask;
 use crate::leader::{LeaderRequestKind, LeaderResponseKind};
@@ -19,7 +19,7 @@ impl Member {
         self.consensus().cluster_version_status()
     }
 
-    /// Reads the applied cluster version, for callers that must not keep the member alive.
+    /// Returns a closure that reads the applied cluster version without keeping the member alive.
     pub(crate) fn reads_cluster_version(&self) -> impl Fn() -> ClusterVersion + Send + Sync + 'static {
         let inner = Arc::downgrade(&self.inner);
         move || {

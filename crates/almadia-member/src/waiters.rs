@@ -1,9 +1,9 @@
-//! Matches the outcomes of proposals with the callers that wait for them.
+//! Delivers proposal outcomes to the waiting callers.
 //!
-//! A proposal is meant for one term. Once this member has applied an entry of a later term, a proposal of an earlier term that it has not
-//! applied will never be applied: the later leader's log does not have it, and no other member may append it. So every proposal is settled
-//! without asking another member: *applied*, or *lost* and safe to propose again. The one exception is a snapshot, which brings effects
-//! without entries: then the response is *unknown*. This module never sends anything.
+//! A proposal is valid for one term. Once this member applies an entry of a later term, pending proposals of earlier
+//! terms can never be applied: the new leader's log lacks them, and no other member may append them. Every proposal is
+//! therefore resolved locally, as either *applied* or *lost* (safe to retry). The exception is a snapshot, which skips
+//! entries and makes the outcome *unknown*. This module sends no messages.
 
 use crate::metrics::RequestMetrics;
 use almadia_command::planted::{Bug, Mutant, planted};
@@ -15,7 +15,7 @@ use std::sync::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-/// Bits of a ticket that count up; the higher bits identify the incarnation: one start of the member.
+/// Number of low ticket bits used as a counter. The high bits identify the incarnation (one run of the member).
 const INCARNATION_SHIFT: u32 = 40;
 
 /// The result of a proposal.
@@ -25,11 +25,11 @@ pub enum ProposalResult {
     Applied(OwnOutcome),
     /// The proposal was not appended or will never be committed, so it is safe to retry.
     Lost,
-    /// Disk space or memory is short, here or on the leader.
+    /// This member or the leader is low on disk space or memory.
     NoSpace,
-    /// The leader found that a prefix has exceeded its rate.
+    /// The leader rejected the proposal because a prefix exceeded its rate limit.
     RateLimit,
-    /// The queue overflowed, and this proposal's client was the heaviest.
+    /// The queue overflowed, and this proposal's client had the largest backlog.
     Overload,
     /// The outcome is unknown, because a snapshot covered the entry or the member is stopping.
     Unknown,
@@ -42,17 +42,17 @@ pub enum Rejection {
     NotLeader,
     /// The leader is low on disk space or memory.
     NoSpace,
-    /// A prefix has exceeded its rate.
+    /// A prefix has exceeded its rate limit.
     RateLimit,
 }
 
-/// The tickets in use, and the callers that wait for them.
+/// The pending proposals and their callers, keyed by ticket.
 #[derive(Debug)]
 pub struct ProposalWaiters {
     /// The first ticket of this incarnation.
     first: Ticket,
     state: Mutex<WaitersState>,
-    /// Wakes the proposer when a proposal is settled.
+    /// Wakes the proposer when a proposal is resolved.
     progress: Notify,
     /// Metrics of proposals and reads.
     pub metrics: RequestMetrics,
@@ -77,8 +77,8 @@ struct PendingProposal {
 }
 
 impl ProposalWaiters {
-    /// Tickets start with 24 random bits of `incarnation`, so that a ticket of an earlier start is never mistaken for one of
-    /// this start.
+    /// Creates an empty registry. Tickets are prefixed with 24 random bits of `incarnation`, which distinguishes them
+    /// from tickets issued before a restart.
     pub fn new(incarnation: u32) -> Self {
         let incarnation = if planted(Bug::TicketsRepeat) {
             1
@@ -100,7 +100,7 @@ impl ProposalWaiters {
         }
     }
 
-    /// True when a ticket was issued since the start of this member; no caller waits for an older one. One comparison.
+    /// Returns true if the ticket was issued since startup. Older tickets have no waiter. Costs one comparison.
     pub fn is_of_this_incarnation(&self, ticket: Ticket) -> bool {
         ticket.0 >> INCARNATION_SHIFT == self.first.0 >> INCARNATION_SHIFT
     }
@@ -111,8 +111,8 @@ impl ProposalWaiters {
             .expect("no task panics while holding the waiters")
     }
 
-    /// Gives each caller a ticket and remembers it as waiting in `term`. Cancelled callers are left out. If an entry of a later
-    /// term has been applied already, all callers learn that their proposals are lost.
+    /// Assigns a ticket to each caller and registers it for `term`, skipping cancelled callers. If an entry of a later
+    /// term has already been applied, all the proposals are reported as lost.
     pub fn register<C>(
         &self,
         term: Term,
@@ -148,7 +148,7 @@ impl ProposalWaiters {
         proposals
     }
 
-    /// Settles the proposals that an applied batch decides. `skipped` says that a snapshot replaced entries.
+    /// Resolves pending proposals from an applied batch. Its `skipped` flag means that a snapshot replaced entries.
     pub fn applied(&self, batch: AppliedBatch) {
         let mut state = self.state();
         state.last_applied_at = Instant::now();
@@ -202,37 +202,36 @@ impl ProposalWaiters {
         self.progress.notify_one();
     }
 
-    /// The moment just before the latest outcomes were passed to their callers.
+    /// Returns the time just before the latest outcomes were delivered.
     pub(crate) fn last_applied_at(&self) -> Instant {
         self.state().last_applied_at
     }
 
-    /// The number of proposals without an outcome yet.
+    /// Returns the number of pending proposals.
     pub fn undecided(&self) -> usize {
         self.state().waiting.len()
     }
 
-    /// Whether any of these tickets is pending and was sent at most once. The rejection of one that was sent again is
-    /// ignored, so it may stay pending until its caller times out, and must not delay other commands.
+    /// Returns true if any of these tickets is pending and was not resent. Rejections of resent proposals are ignored,
+    /// so those may stay pending until the caller times out, and must not delay other commands.
     pub fn holds_window(&self, tickets: &RangeInclusive<Ticket>) -> bool {
         let state = self.state();
         let mut pending = state.waiting.range(tickets.clone());
         pending.any(|(_, waiting)| waiting.sends <= 1)
     }
 
-    /// Whether any of these tickets has no outcome yet.
     fn is_pending(&self, tickets: &RangeInclusive<Ticket>) -> bool {
         self.state().waiting.range(tickets.clone()).next().is_some()
     }
 
-    /// Waits until none of these tickets is pending; older ones may be. For one caller at a time.
+    /// Waits until these tickets are resolved, ignoring older ones. Supports only one waiter at a time.
     pub async fn settled(&self, tickets: RangeInclusive<Ticket>) {
         while self.is_pending(&tickets) {
             self.progressed().await;
         }
     }
 
-    /// Waits until a proposal may have been settled since the last call. For one caller at a time.
+    /// Waits until a proposal may have been resolved since the last call. Supports only one waiter at a time.
     pub async fn progressed(&self) {
         self.progress.notified().await;
     }
@@ -247,9 +246,9 @@ impl ProposalWaiters {
         }
     }
 
-    /// Handles a rejection. It is certain for a proposal that was sent once. The rejecting member may know nothing of an earlier copy: a
-    /// leader that died with the copy in its log, came back before an election, and still counts as the leader. Then the first entry of a
-    /// later term decides, as it does without any answer.
+    /// Handles a rejection, which is final only if the proposal was sent once. A leader that appended an earlier copy,
+    /// crashed and restarted before an election may reject the resent copy. A resent proposal therefore stays pending
+    /// until it, or an entry of a later term, is applied.
     pub fn refused(&self, ticket: Ticket, rejection: Rejection) {
         let mut state = self.state();
         if state
@@ -270,8 +269,7 @@ impl ProposalWaiters {
         }
     }
 
-    /// The pending proposals of `term`, in the order of their tickets, to send again on a new connection. Cancelled callers are
-    /// forgotten on the way.
+    /// Returns the pending proposals of `term` in ticket order, for resending. Also removes cancelled callers.
     pub fn unsettled(&self, term: Term) -> Vec<Proposal> {
         self.sweep();
         let state = self.state();
@@ -408,8 +406,8 @@ mod tests {
         assert!(waiters.is_pending(&(ticket..=ticket)) && !waiters.holds_window(&(ticket..=ticket)));
     }
 
-    /// Found by the soak test: the leader was killed with the command in its log and on a majority, started again, and rejected the copy
-    /// that was sent again; proposed once more, the command was applied twice.
+    /// Regression test for a soak test failure: the leader replicated a command to a majority, crashed, restarted and
+    /// rejected the resent copy. The command was then proposed again and applied twice.
     #[test]
     fn rejection_of_resent_proposal_is_ignored() {
         let waiters = ProposalWaiters::new(1);
@@ -433,7 +431,7 @@ mod tests {
         );
     }
 
-    /// Only a proposal without a ticket gets no response: so its caller knows that it was not proposed.
+    /// Every proposal with a ticket gets a result, so a missing result means that the command was never proposed.
     #[test]
     fn drop_resolves_pending_proposals_as_unknown() {
         let waiters = ProposalWaiters::new(1);
@@ -455,7 +453,7 @@ mod tests {
         assert!(waiters.unsettled(Term(4)).is_empty());
     }
 
-    /// One stuck proposal holds up only its own batch.
+    /// One stuck proposal blocks only its own batch.
     #[tokio::test(start_paused = true)]
     async fn batch_waits_only_for_its_own_proposals() {
         let waiters = ProposalWaiters::new(1);

@@ -1,8 +1,8 @@
-//! Counts events and durations, and writes them in Prometheus' text form.
+//! Provides counters, gauges and histograms, and exports them in the Prometheus text format.
 //!
-//! A component declares its metrics with [`metrics!`], one line each, beside the code that counts. Counting is one or two atomic
-//! additions. At a scrape every component writes its own to the [`MetricsWriter`], together with the values that are only read then.
-//! Nothing here reads a clock.
+//! Each component declares its metrics with [`metrics!`], one per line, next to the code that updates them. An update
+//! costs one or two atomic additions. On a scrape, each component writes its metrics to the [`MetricsWriter`], along
+//! with values computed on demand. This crate reads no clock.
 
 mod size;
 mod writer;
@@ -21,11 +21,11 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default)]
 pub struct Counter(Arc<AtomicU64>);
 
-/// A [`Counter`] that also goes down, never below 0. Clones share the value.
+/// A non-negative value that, unlike a [`Counter`], can also decrease. Clones share the value.
 #[derive(Clone, Debug, Default)]
 pub struct Gauge(Counter);
 
-/// Counts durations in buckets. Clones share the counts.
+/// A histogram of durations. Clones share the counts.
 #[derive(Clone, Debug)]
 pub struct Histogram(Arc<Buckets>);
 
@@ -43,7 +43,7 @@ struct Buckets {
 pub struct HistogramSnapshot {
     /// Upper bound in seconds and non-cumulative count of each bucket, in ascending order.
     pub buckets: Vec<(f64, u64)>,
-    /// Durations above the last bound.
+    /// The number of observations above the highest bound.
     pub beyond: u64,
     /// The sum of all durations, in seconds.
     pub sum: f64,
@@ -63,17 +63,18 @@ pub trait Metric {
     fn write(&self, writer: &mut MetricsWriter, name: &'static str, help: &str, labels: Labels<'_>);
 }
 
-/// Declares a struct of metrics with `Default`, and a method `write(&self, &mut MetricsWriter, Labels)` for all that have a name.
+/// Declares a metrics struct with `Default` and a `write(&self, &mut MetricsWriter, Labels)` method that exports all
+/// named metrics.
 ///
 /// ```
 /// # use almadia_metrics::{Counter, Histogram, MetricsWriter, metrics};
 /// metrics! {
-///     /// Counts what the mill does.
+///     /// Example metrics for a mill.
 ///     #[derive(Debug)]
 ///     pub struct MillMetrics {
 ///         pub sacks: Counter => "mill_sacks_total", "Sacks filled.";
 ///         pub grinding: Histogram = Histogram::of_disk() => "mill_grinding_seconds", "Grinding one sack.";
-///         /// The miller's own, not shown.
+///         /// Has no metric name, so it is not exported.
 ///         breaks: Counter;
 ///     }
 /// }
@@ -162,12 +163,12 @@ impl Histogram {
         Self::doubling(Duration::from_millis(1), 14)
     }
 
-    /// etcd's buckets for round trips: 0.1 ms to 3.2 s.
+    /// Creates a histogram with etcd's round-trip buckets: 0.1 ms to 3.2 s.
     pub fn of_network() -> Self {
         Self::doubling(Duration::from_micros(100), 16)
     }
 
-    /// etcd's buckets for reading and applying: 0.1 ms to 52 s.
+    /// Creates a histogram with etcd's read and apply buckets: 0.1 ms to 52 s.
     pub fn of_requests() -> Self {
         Self::doubling(Duration::from_micros(100), 20)
     }

@@ -19,7 +19,7 @@ pub type Labels<'a> = &'a [(&'a str, &'a str)];
 pub struct MetricsWriter(BTreeMap<&'static str, String>);
 
 impl MetricsWriter {
-    /// The media type of the text.
+    /// The HTTP content type of the Prometheus text format.
     pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4";
 
     /// Writes a gauge.

@@ -39,7 +39,7 @@ impl KeyValue {
         }
     }
 
-    /// Whether this marks a deletion.
+    /// Returns true if this is a tombstone.
     pub fn is_deletion(&self) -> bool {
         self.version == 0
     }

@@ -14,8 +14,8 @@ pub enum InitialClusterError {
     Entry(String),
 }
 
-/// Reads `name=url,name=url`; a name that comes several times has several URLs. In order of first appearance. Blanks around names and
-/// URLs do not count.
+/// Parses `name=url,name=url` into members in order of first appearance. A repeated name has multiple URLs. Whitespace
+/// around names and URLs is ignored.
 pub fn parse(text: &str) -> Result<Vec<(String, Vec<String>)>, InitialClusterError> {
     let mut peers: Vec<(String, Vec<String>)> = Vec::new();
     for entry in split_urls(text) {

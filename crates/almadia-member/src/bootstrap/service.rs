@@ -45,7 +45,7 @@ const PAUSE_BALLOT_MS_MAX: u64 = 1000;
 /// Timeout of a query round. Unfinished exchanges continue during the next round.
 const ROUND_MAX: Duration = Duration::from_millis(500);
 
-/// Length of one turn of waiting for unreachable members. The wait restarts whenever a new member appears.
+/// Length of one wait period ("turn") for unreachable members. The wait restarts whenever a new member appears.
 const TURN: Duration = Duration::from_secs(2);
 
 /// Delay before the first wait reason is logged. A normal bootstrap finishes within this time.
@@ -135,7 +135,7 @@ pub(super) struct Inner {
     pub(super) random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) network: Arc<dyn PeerNetwork>,
-    /// Set once the member runs.
+    /// The admission handler, set once the member is running.
     admission: OnceLock<Arc<dyn Admission>>,
     /// Whether a majority of the initial members is enough to bootstrap a cluster.
     needs_majority: AtomicBool,
@@ -201,7 +201,7 @@ impl BootstrapService {
         self.inner.needs_majority.store(true, Ordering::Relaxed);
     }
 
-    /// Begins to admit other members.
+    /// Sets the handler that admits new members.
     ///
     /// # Panics
     /// When called twice.

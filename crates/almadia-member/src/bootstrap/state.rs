@@ -25,7 +25,7 @@ pub struct BootstrapState {
     witnesses: Vec<InitialPeer>,
     client_urls: Vec<String>,
     pub(super) heard: BTreeMap<String, QueryResult>,
-    /// The highest ballot round in any message so far.
+    /// The highest ballot round seen in any message.
     pub(super) round_heard: u64,
     /// The latest instance ID seen from each peer. `newcomers_count` counts the changes.
     instances: BTreeMap<String, MemberId>,
@@ -49,7 +49,7 @@ pub struct PendingQuery {
 /// Why an offered configuration was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OfferRefusal {
-    /// The peer has queried us since, so it may have been wiped after making the offer.
+    /// The peer has queried this member since the query started, so it may have been wiped after making the offer.
     #[error("ignored an outdated bootstrap proposal from a peer; the bootstrap is retried automatically")]
     Superseded,
     /// The configuration does not include this instance.
@@ -314,7 +314,7 @@ impl BootstrapState {
         }
     }
 
-    /// Returns the identity to persist for a new cluster of the members that [`BootstrapState::decide`] named.
+    /// Returns the identity to persist for a new cluster with the members chosen by [`BootstrapState::decide`].
     pub fn found(&self, members: &[(String, MemberId)], cluster: ClusterId) -> Identity {
         assert!(cluster.get() != 0 && !self.identity.is_founded());
         assert!(

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 const KIB: u64 = 1024;
 
-/// An item that is queued again as soon as it is served, like the request of a client that waits for each response.
+/// A request of a closed-loop client, which is requeued as soon as it is served.
 type Request = (Priority, ClientId, u64);
 
 fn client(user: u64, connection: u64) -> ClientId {
@@ -36,7 +36,7 @@ fn share(queue: &mut FairQueue<Request>, count: usize, is_counted: impl Fn(&Requ
 }
 
 #[test]
-fn small_item_is_served_ahead_of_any_flood() {
+fn small_item_is_served_before_bulk_backlog() {
     let floods: [fn(u64) -> ClientId; 4] = [
         |number| client(0, number % 4),
         |number| client(0, number),
@@ -72,7 +72,7 @@ fn connections_get_equal_shares_regardless_of_backlog() {
 }
 
 #[test]
-fn priority_gets_eight_times_the_share_of_the_next() {
+fn adjacent_priorities_share_bandwidth_eight_to_one() {
     for (higher, lower) in [(High, Normal), (Normal, Low)] {
         let flood = |priority| [(priority, client(1, 1), 16 * KIB); 100];
         let mut queue = queue_of(flood(lower).into_iter().chain(flood(higher)));
@@ -83,7 +83,7 @@ fn priority_gets_eight_times_the_share_of_the_next() {
 }
 
 #[test]
-fn sparse_flows_leave_half_to_bulk_flows() {
+fn sparse_flows_get_at_most_half_of_bandwidth() {
     let bulk = [(Normal, client(0, 0), 64 * KIB); 100];
     let sparse = (1..=5).map(|connection| (Normal, client(0, connection), KIB));
     let mut queue = queue_of(bulk.into_iter().chain(sparse));
@@ -111,7 +111,7 @@ fn requests() -> impl Strategy<Value = Request> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// The model is a list in the order of arrival.
+    /// Compares the queue with a model that lists the items in arrival order.
     #[test]
     fn items_are_dequeued_once_and_in_flow_order(
         steps in prop::collection::vec((0..6_u8, requests()), 0..200),

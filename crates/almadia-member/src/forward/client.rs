@@ -30,7 +30,7 @@ pub enum ForwardMessage {
     Propose(Term, Vec<Proposal>),
     /// Confirm a read. Dropping the sender means "retry".
     ReadIndex(oneshot::Sender<LogIndex>),
-    /// Send this request. Dropping the sender means that no response came: the leader may have received the request or not.
+    /// Send a unary request. If the sender is dropped without a response, the leader may still have received it.
     Ask(Bytes, oneshot::Sender<Bytes>),
 }
 
@@ -43,7 +43,7 @@ enum FirstMessage {
     Stopped,
 }
 
-/// Starts the task and returns the sender to it.
+/// Spawns the forwarding task and returns the sender of its queue.
 pub fn start(
     own: MemberId,
     consensus: Consensus,
@@ -96,7 +96,7 @@ impl ForwardClient {
         }
     }
 
-    /// Runs without a leader to forward to: a message that comes now was routed by an older status and is rejected.
+    /// Rejects messages while there is no remote leader. Such messages were routed using a stale leader state.
     async fn idle(&mut self, outgoing: &mut mpsc::Receiver<ForwardMessage>) -> Option<()> {
         loop {
             tokio::select! {
@@ -118,7 +118,7 @@ impl ForwardClient {
         }
     }
 
-    /// Serves one leader until the status changes; dials again when the pipe breaks.
+    /// Forwards messages to one leader until the leader state changes, reconnecting if the pipe breaks.
     async fn follow(
         &mut self,
         leader: MemberId,
@@ -205,7 +205,7 @@ impl ForwardClient {
         }
     }
 
-    /// Sends and receives on one pipe until it breaks or the status changes (`Some`), or the member stops (`None`).
+    /// Drives one pipe. Returns `Some` if it breaks or the leader state changes, and `None` if the member stops.
     async fn run_connection(
         &mut self,
         term: Term,
@@ -240,8 +240,8 @@ impl ForwardClient {
         }
     }
 
-    /// Sends the proposals above the highest ticket that was sent on this pipe, and returns that ticket. Messages that wait in the queue
-    /// when a connection opens have been sent with the registered proposals already.
+    /// Sends the proposals with tickets above `highest_sent`, and returns the highest ticket sent on this pipe. Lower
+    /// tickets are skipped, because all registered proposals were sent when the connection opened.
     async fn propose(
         &mut self,
         pipe: &Pipe,
@@ -278,8 +278,8 @@ impl ForwardClient {
         highest_sent.max(highest)
     }
 
-    /// The receiving half notices a send that fails and ends the connection. It does the same for a new status: a full pipe to the
-    /// previous leader must not block.
+    /// Sends a request, or gives up if the leader state changes, so that a full pipe to a former leader cannot block.
+    /// The receive loop closes the connection after a send failure or a state change.
     async fn send(&self, pipe: &Pipe, request: Request) {
         let term = match request {
             Request::ReadIndex(_) => self.consensus.saved_term().0,
@@ -297,7 +297,7 @@ impl ForwardClient {
         }
     }
 
-    /// Drops the pending requests, so that their callers learn at once that no response will come.
+    /// Drops the pending requests, so that their callers fail immediately.
     fn cancel_requests(&mut self) {
         self.reads.clear();
         self.requests.clear();

@@ -1,7 +1,7 @@
 //! Serves the followers' proposals and reads on the leader.
 //!
-//! A follower that lost its connection sends its unsettled proposals again. So that none is appended twice, the leader remembers per
-//! follower the highest ticket it accepted in its term, and the few it rejected. It never waits for an outcome.
+//! A follower resends its pending proposals after reconnecting. To deduplicate them, the leader tracks each follower's
+//! highest accepted ticket and its rejected tickets for the current term. It never waits for outcomes.
 
 use super::wire::{self, NumberedMessage, Propose, ReadIndex, Reply, Request, Tickets, ToFollower, ToLeader};
 use crate::admission::Admission;
@@ -24,8 +24,8 @@ const REJECTED_MAX: usize = 64 * 1024;
 
 /// The proposals that the leader accepted from each follower in its term.
 ///
-/// Kept per incarnation of the follower: tickets after a restart may be lower than earlier ones, and a late frame of the old
-/// incarnation must not count for the new one.
+/// Tickets are tracked per follower incarnation, because they may be lower after a restart, and a delayed frame from
+/// the old incarnation must not affect the new one.
 #[derive(Debug, Default)]
 pub struct AcceptedTickets {
     state: Mutex<TermTickets>,
@@ -43,7 +43,7 @@ struct FollowerTickets {
     refused: BTreeMap<Ticket, Rejection>,
 }
 
-/// How to handle a batch of proposals.
+/// A batch of proposals, split into those to append and those to reject.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct ClassifiedProposals {
     append: Vec<Proposal>,
@@ -51,7 +51,7 @@ struct ClassifiedProposals {
 }
 
 impl AcceptedTickets {
-    /// Classifies the received proposals. Those for an earlier term are rejected, which is certain, because no leader appends for it any more.
+    /// Classifies received proposals. Those for an earlier term are rejected, because they can no longer be appended.
     fn classify(&self, from: MemberId, term: Term, proposals: Vec<Proposal>) -> ClassifiedProposals {
         let mut state = self
             .state
@@ -99,7 +99,7 @@ impl AcceptedTickets {
     }
 }
 
-/// Collects the rejections of one pipe and one term, to send them together.
+/// Batches the rejections for one pipe and term.
 struct PipeRejections {
     from: MemberId,
     term: Term,
@@ -133,7 +133,7 @@ pub struct ForwardContext {
     pub consensus: Consensus,
     /// The proposals accepted so far.
     pub accepted: Arc<AcceptedTickets>,
-    /// Rejects proposals while disk, memory or quota is exhausted, or a prefix exceeds its rate.
+    /// Rejects proposals while disk, memory or quota is exhausted, or a prefix exceeds its rate limit.
     pub(crate) admission: Arc<Admission>,
     /// Handles the other leader requests.
     pub leader_service: LeaderService,
@@ -372,7 +372,7 @@ mod tests {
         );
     }
 
-    /// A follower that restarts within a term may draw lower tickets than before: they still count as new.
+    /// A follower that restarts within a term may use lower tickets than before. They are not treated as duplicates.
     #[test]
     fn restarted_follower_may_use_lower_tickets() {
         let (old, new) = (0xc0_u64 << 40, 0x30_u64 << 40);

@@ -1,7 +1,7 @@
 //! Defines the messages of the forward lane between a follower and the leader.
 //!
-//! Proposals carry the term they are meant for; the leader appends them in that term or rejects them. Outcomes do not come back here: the
-//! follower finds them when it applies the entries itself.
+//! Each proposal carries a term, and the leader either appends it in that term or rejects it. Outcomes are not sent
+//! back, because the follower computes them when it applies the entries.
 
 use crate::leader::{LeaderRequest, LeaderRequestKind, LeaderResponse, LeaderResponseKind};
 use crate::waiters::Rejection;
@@ -14,7 +14,7 @@ use prost::Message;
 pub struct ToLeader {
     #[prost(oneof = "Request", tags = "1, 2, 3")]
     pub request: Option<Request>,
-    /// With a read index: the follower's saved term when it asked. 0 from a release that does not know the field.
+    /// For a read index request, the follower's persisted term when it was sent. 0 from older releases.
     #[prost(uint64, tag = "4")]
     pub term: u64,
 }
@@ -24,7 +24,7 @@ pub struct ToLeader {
 pub enum Request {
     #[prost(message, tag = "1")]
     Propose(Propose),
-    /// Confirm leadership and return the index that a linearizable read must wait for; the number is echoed.
+    /// Confirm leadership and return the read index. Holds a request number, which the response echoes.
     #[prost(uint64, tag = "2")]
     ReadIndex(u64),
     /// Any other request that only the leader can handle.
@@ -32,7 +32,7 @@ pub enum Request {
     Ask(NumberedMessage),
 }
 
-/// A request, or the response to the one with this number.
+/// A unary request or response, correlated by request number.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NumberedMessage {
     /// The request number, assigned by the follower and echoed by the leader.
@@ -43,7 +43,7 @@ pub struct NumberedMessage {
     pub bytes: Bytes,
 }
 
-/// Proposals in the order of their tickets.
+/// A batch of proposals in ticket order.
 #[derive(Clone, PartialEq, Message)]
 pub struct Propose {
     /// The only term in which the proposals may be appended.
@@ -72,12 +72,12 @@ pub struct ToFollower {
 /// A leader's reply.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Reply {
-    /// The proposals with these tickets were certainly not appended.
+    /// The proposals with these tickets were definitely not appended.
     #[prost(message, tag = "1")]
     Refused(Tickets),
     #[prost(message, tag = "2")]
     ReadIndex(ReadIndex),
-    /// The read with this number cannot be confirmed here.
+    /// The recipient cannot confirm the read with this request number.
     #[prost(uint64, tag = "3")]
     ReadRefused(u64),
     /// The response to a request.
@@ -90,16 +90,16 @@ pub enum Reply {
 pub struct Tickets {
     #[prost(uint64, repeated, tag = "1")]
     pub tickets: Vec<u64>,
-    /// Rejected because the leader's disk is nearly full. Without a flag, the leader does not lead in the requested term.
+    /// Rejected because the leader's disk is nearly full. If no flag is set, the sender is not that term's leader.
     #[prost(bool, tag = "2")]
     pub no_space: bool,
-    /// Rejected because a prefix has exceeded its rate. Rates exist only from cluster version 3, so every receiver knows this field.
+    /// Rejected by a prefix rate limit. Rate limits require cluster version 3, so all receivers support this field.
     #[prost(bool, tag = "3")]
     pub rate_limited: bool,
 }
 
 impl Tickets {
-    /// The tickets that were rejected for one reason.
+    /// Creates a list of tickets that were rejected for the same reason.
     pub fn new(tickets: Vec<u64>, rejection: Rejection) -> Self {
         Self {
             tickets,
@@ -108,7 +108,7 @@ impl Tickets {
         }
     }
 
-    /// The reason that the flags encode.
+    /// Decodes the rejection reason from the flags.
     pub fn rejection(&self) -> Rejection {
         match (self.no_space, self.rate_limited) {
             (true, _) => Rejection::NoSpace,
@@ -140,7 +140,7 @@ pub fn decode<M: Message + Default>(frame: Bytes) -> Result<M, prost::DecodeErro
     M::decode(frame)
 }
 
-/// Sends one request and waits for its response. `None` when the pipe breaks, or the peer's release does not know the request.
+/// Sends a request and waits for the response. Returns `None` if the pipe breaks or the peer does not support it.
 pub(crate) async fn ask(
     pipe: &mut Pipe,
     number: u64,

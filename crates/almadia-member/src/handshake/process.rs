@@ -1,4 +1,4 @@
-//! Identifies the process that sends a hello, in bytes that earlier releases ignore.
+//! Identifies the sending process in a hello trailer that older releases ignore.
 
 use super::{NO_PURPOSE, trailer};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -14,13 +14,13 @@ pub struct PeerProcess {
 }
 
 impl PeerProcess {
-    /// A process that advertises these URLs.
+    /// Creates the identifier of a process that advertises `peer_urls`.
     pub fn new(id: u64, peer_urls: &[String]) -> Self {
         let location = crc32c::crc32c(peer_urls.join(",").as_bytes());
         Self { id, location }
     }
 
-    /// The sender of an encoded hello; `None` if it runs an earlier release.
+    /// Extracts the sending process from an encoded hello. Returns `None` if the sender runs an older release.
     pub fn of(hello: &[u8]) -> Option<Self> {
         let mut bytes = trailer(hello)?.get(1..)?;
         Some(Self {
@@ -29,7 +29,7 @@ impl PeerProcess {
         })
     }
 
-    /// Adds this process to an encoded hello.
+    /// Appends this process identifier to an encoded hello.
     pub fn append_to(self, hello: Bytes) -> Bytes {
         let mut bytes = BytesMut::from(hello);
         if trailer(&bytes).is_some_and(<[u8]>::is_empty) {

@@ -17,7 +17,6 @@ fn dialer() -> Hello {
     }
 }
 
-/// Returns the listener's hello.
 fn listener() -> Hello {
     Hello {
         from: MemberId(0xb),
@@ -28,7 +27,7 @@ fn listener() -> Hello {
     }
 }
 
-/// Both sides' results for these two hellos.
+/// Validates the handshake on both sides, and returns the two results.
 fn verdicts(dialer: &Hello, listener: &Hello) -> (Result<(), HelloRefusal>, Result<(), HelloRefusal>) {
     (check(listener, dialer), check(dialer, listener))
 }
@@ -210,9 +209,9 @@ fn joining_member_needs_neither_token_nor_names() {
     );
 }
 
-/// Outside the bootstrap an id is needed: a name alone does not identify the instance.
+/// All lanes except bootstrap require a member ID, because a name does not identify an instance.
 #[test]
-fn other_lanes_need_an_id() {
+fn non_bootstrap_lanes_require_member_id() {
     let nameless = Hello {
         to: MemberId(0),
         ..dialer()
@@ -231,7 +230,7 @@ fn other_lanes_need_an_id() {
     ));
 }
 
-/// A newer release that still speaks our version is accepted.
+/// A newer release is accepted if it still supports this protocol version.
 #[test]
 fn overlapping_version_ranges_are_accepted() {
     let newer = Hello {

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 /// Maximum tolerated offset. Synchronized clocks can differ by a second, and heartbeats add latency.
 const OFFSET_MS_MAX: u64 = 2000;
 
-/// A difference is reported once it has lasted this long, because one delayed heartbeat causes one too.
+/// Minimum duration of a clock offset before it is logged, because a single delayed heartbeat also causes one.
 const OFFSET_DURATION_MIN: Duration = Duration::from_secs(3);
 
 /// Interval between repeated warnings.
@@ -21,7 +21,7 @@ pub(super) struct ClockLog {
 }
 
 impl ClockLog {
-    /// Logs what has changed since the last call.
+    /// Logs changes in the clock offset since the last call.
     pub(super) fn observe(&mut self, clock: &ClusterClock) {
         let Some(offset_ms) = clock.offset_ms().filter(|ms| ms.unsigned_abs() > OFFSET_MS_MAX) else {
             if std::mem::take(self).reported_at.is_some() {

@@ -5,7 +5,7 @@ use almadia_consensus::{ClusterMember, Consensus, LeaderLossCause, RaftStatus, R
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time without a leader before that is logged. Elections on healthy disks are much faster.
+/// Minimum time without a leader before a message is logged. Elections on healthy disks are much faster.
 const LEADERLESS_MIN: Duration = Duration::from_secs(5);
 
 /// Interval between repeated reports of a lost quorum.
@@ -32,7 +32,7 @@ impl ElectionLog {
         }
     }
 
-    /// Logs what has changed since the last call.
+    /// Logs leadership changes since the last call.
     pub(super) fn observe(&mut self, consensus: &Consensus) {
         let (status, now) = (*consensus.raft_status().borrow(), Instant::now());
         let leader = status.leader.filter(|_| consensus.has_leader());
@@ -102,7 +102,7 @@ impl ElectionLog {
     }
 }
 
-/// A member's name, or its id if it has none.
+/// Returns a member's name, or its ID if it has none.
 pub(super) fn name_of(consensus: &Consensus, id: MemberId) -> String {
     let member = consensus.members().into_iter().find(|member| member.id == id);
     member.map_or_else(|| id.to_string(), name)

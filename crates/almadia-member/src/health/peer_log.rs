@@ -1,4 +1,4 @@
-//! Logs on the leader which peers stop responding, and which wall clocks differ.
+//! Logs unresponsive peers and peer clock skew on the leader.
 
 use super::election_log::name_of;
 use almadia_command::MemberId;
@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// etcd's threshold for the same warning.
+/// Clock skew above which a warning is logged, as in etcd.
 const CLOCK_SKEW_MAX_MS: u64 = 1000;
 
 /// Interval between repeated clock skew warnings for one peer.
 const SKEW_REPEAT: Duration = Duration::from_secs(60);
 
-/// Time allowed for a peer's first response to a new leader or to its first heartbeat.
+/// Grace period for a peer's first response after an election or after the first heartbeat sent to it.
 const FIRST_RESPONSE_MAX: Duration = Duration::from_secs(3);
 
 /// The logging state of each peer since this member became leader.
@@ -27,7 +27,7 @@ struct PeerState {
 }
 
 impl PeerLog {
-    /// Logs what has changed since the last call.
+    /// Logs changes in peer reachability and clock skew since the last call.
     pub(super) fn observe(&mut self, consensus: &Consensus, own: MemberId) {
         let (peers, now) = (consensus.replicated(), Instant::now());
         self.0.retain(|known, _| peers.iter().any(|(id, _)| id == known));

@@ -4,8 +4,8 @@ use almadia_consensus::{Health, HealthProblem};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A problem counts as cleared after it has been absent for this long. A member near a limit crosses it again and again, and so does the
-/// majority with which it compares itself.
+/// Time for which a problem must be absent before it is considered cleared. This suppresses flapping when the member,
+/// or the majority that it is compared with, is close to a threshold.
 const CLEARED_AFTER: Duration = Duration::from_secs(30);
 
 /// The problems that were logged and have not cleared, each with the time at which it was last observed.
@@ -19,7 +19,7 @@ enum HealthChange {
 }
 
 impl ProblemLog {
-    /// Logs what has changed since the last call.
+    /// Logs the problems that have appeared or cleared since the last call.
     pub(super) fn observe(&mut self, health: &Health) {
         match self.update(health.problem, Instant::now()) {
             Some(HealthChange::Unhealthy(problem)) => tracing::error!(

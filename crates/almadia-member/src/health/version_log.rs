@@ -1,4 +1,4 @@
-//! Logs the cluster version, and a `--max-cluster-version` that comes too late.
+//! Logs the cluster version, and warns if it already exceeds `--max-cluster-version`.
 
 use almadia_command::ClusterVersion;
 use almadia_consensus::Consensus;
@@ -8,7 +8,7 @@ use almadia_consensus::Consensus;
 pub(super) struct VersionLog(ClusterVersion);
 
 impl VersionLog {
-    /// Logs a version above the initial one, once after each start.
+    /// Logs each cluster version above the initial one, once per process.
     pub(super) fn observe(&mut self, consensus: &Consensus) {
         let version = consensus.view().cluster_version();
         if std::mem::replace(&mut self.0, version) >= version {

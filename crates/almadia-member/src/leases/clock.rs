@@ -1,8 +1,8 @@
-//! Measures the time in which the leader could serve lease renewals.
+//! Implements a clock that advances only while the leader can serve lease renewals.
 //!
-//! The leader regularly does what a renewal needs, and confirms this clock each time. One rule thus covers every cause of
-//! an outage: a lost quorum, a long apply, a paused process. The clock is monotonic, and never runs faster than real
-//! time, so no lease ends early. It takes the real time as an argument.
+//! The leader periodically runs the same checks as a renewal, and confirms the clock if they pass. This covers every
+//! kind of outage, such as a quorum loss, a slow apply or a paused process. The clock is monotonic and never runs
+//! faster than real time, so no lease expires early. The caller passes in the real time.
 
 use almadia_command::planted::Mutant;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// Interval between confirmations.
 pub(super) const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The clock stops this long after a confirmation. It allows for that pause and a long round trip.
+/// Time without a confirmation after which the clock pauses. Covers the confirmation interval and a slow round trip.
 const UNCONFIRMED_MAX: Duration = Duration::from_millis(500);
 
 /// The clock of one term's lease timers.
@@ -19,7 +19,7 @@ const UNCONFIRMED_MAX: Duration = Duration::from_millis(500);
 pub(super) struct LeaseClock {
     /// The real time of the last confirmation.
     confirmed_at: Instant,
-    /// This clock's reading at that time.
+    /// The lease clock's value at the last confirmation.
     confirmed: Instant,
 }
 
@@ -38,7 +38,7 @@ impl LeaseClock {
         self.confirmed + (real - self.confirmed_at).min(UNCONFIRMED_MAX)
     }
 
-    /// Records that a renewal could be served now. Returns the length of the outage that this ends, if any.
+    /// Records that renewals can be served. If this ends an outage, returns its duration.
     pub(super) fn confirm(&mut self, real: Instant) -> Option<Duration> {
         let (gap, now) = (real - self.confirmed_at, self.now(real));
         let has_stopped = now - self.confirmed < gap;

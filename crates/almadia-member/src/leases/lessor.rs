@@ -1,8 +1,8 @@
-//! Counts lease time on the leader: revokes expired leases and checkpoints the others.
+//! Revokes expired leases and checkpoints remaining TTLs on the leader.
 //!
-//! The task begins its timers once it has applied everything of earlier terms. It never revokes because of a clock alone: the leader
-//! confirms that it leads, and the entry names the term in which the lease expired. So a leader that was paused or cut off cannot end a
-//! lease that another leader keeps. Renewals and requests for the time left rely on the leader lease while there is one.
+//! Timers start once all entries of earlier terms are applied. Before a revocation, the leader confirms its leadership,
+//! and the entry carries the term in which the lease expired. A paused or partitioned leader therefore cannot revoke a
+//! lease that its successor renews. Renewals and TTL queries use the leader lease while it is valid.
 
 use super::clock::{CONFIRM_INTERVAL, LeaseClock};
 use super::timers::{LeaseTimers, Renewal};
@@ -36,7 +36,7 @@ pub(crate) struct LessorParts {
     pub consensus: Consensus,
     /// Proposes commands.
     pub proposals: ProposalQueue,
-    /// The last applied index; its view is published before.
+    /// The applied index. It is updated after the corresponding view is published.
     pub applied: watch::Receiver<LogIndex>,
 }
 
@@ -68,7 +68,7 @@ struct LessorState {
 }
 
 impl Lessor {
-    /// Starts the task on the current runtime. It ends with consensus.
+    /// Spawns the lessor task on the current runtime. The task exits when consensus stops.
     pub(crate) fn start(parts: LessorParts) -> Self {
         let lessor = Self {
             inner: Arc::new(LessorState {
@@ -95,8 +95,7 @@ impl Lessor {
         lessor
     }
 
-    /// Renews leases and returns their TTLs in seconds (0 if not found, -1 to retry), or `None` if leadership is
-    /// unconfirmed.
+    /// Renews leases. Returns their TTLs in seconds (0: not found, -1: retry), or `None` if leadership is unconfirmed.
     pub(crate) async fn keep_alive(&self, leases: &[i64]) -> Option<Vec<i64>> {
         if !self.is_confirmed() && !planted(Bug::KeepAliveUnconfirmed) {
             // The holder has done its part, even if it gives up before the response. Extending a lease is always safe.
@@ -169,9 +168,8 @@ impl Lessor {
         sorted.await.ok()?
     }
 
-    /// Returns when this member has confirmed that it leads and has applied everything that was acknowledged before the call: a lease that
-    /// a client was just granted through another member is known then. Uses the leader lease if it suffices, else a round trip to a
-    /// majority.
+    /// Confirms leadership and waits until all previously acknowledged writes are applied, so that leases granted
+    /// through other members are visible. Uses the leader lease if possible, and a quorum round trip otherwise.
     async fn confirm(&self) -> Option<()> {
         let inner = &self.inner;
         if self.is_confirmed() {
@@ -190,7 +188,7 @@ impl Lessor {
         }
     }
 
-    /// Whether [`Lessor::confirm`] would return at once.
+    /// Returns true if [`Lessor::confirm`] would return immediately.
     fn is_confirmed(&self) -> bool {
         let leads = self.inner.consensus.leader_lease();
         leads.is_some_and(|leads| *self.inner.applied.borrow() >= leads.committed)
@@ -219,8 +217,8 @@ impl Lessor {
         }
     }
 
-    /// Runs `work` on the timers of the current term, up to date with the newest view, and with the time of their clock.
-    /// `None` without timers.
+    /// Updates the current term's timers from the latest view, and calls `work` with them and the lease clock's time.
+    /// Returns `None` if no timers are running.
     fn with_timers<T>(&self, work: impl FnOnce(&mut LeaseTimers, Instant) -> T) -> Option<T> {
         let mut guard = self.timers();
         let standing = *self.inner.consensus.standing().borrow();
@@ -246,7 +244,7 @@ struct LessorTask {
     standing: watch::Receiver<LeaderState>,
 }
 
-/// The work that is due.
+/// The revocations and checkpoints that are due.
 struct DueWork {
     revoke: Vec<(LeaseId, LogIndex)>,
     checkpoint: Vec<LeaseRemaining>,
@@ -280,8 +278,8 @@ impl LessorTask {
         }
     }
 
-    /// Waits until this member has applied an entry of its own term, and so all of earlier terms: then its lease table is
-    /// current. False when it does not lead that term any more.
+    /// Waits until an entry of `term` is applied, which implies that the lease table is up to date. Returns false if
+    /// this member is no longer the leader of that term.
     async fn wait_for_own_entry(&mut self, term: Term) -> bool {
         loop {
             if !self.leads(term) {
@@ -347,7 +345,7 @@ impl LessorTask {
         }
     }
 
-    /// Returns the work that is due now, within its bounds; `None` when the term is over.
+    /// Returns a bounded batch of due revocations and checkpoints, or `None` if the term has ended.
     fn due(&self, may_revoke: bool, may_checkpoint: bool) -> Option<DueWork> {
         self.lessor.with_timers(|timers, now| {
             let revoke = if may_revoke {
@@ -393,7 +391,7 @@ async fn revoke(
     in_flight.join_all().await.into_iter().flatten().collect()
 }
 
-/// A planted bug: only the leader knows renewals, and any other member counts from the moment it first saw a lease.
+/// Planted bug: a follower, which sees no renewals, expires leases based on when it first saw them.
 async fn expire_on_follower(consensus: Consensus, proposals: ProposalQueue) {
     let mut seen: std::collections::BTreeMap<LeaseId, Instant> = std::collections::BTreeMap::new();
     loop {
@@ -413,7 +411,7 @@ async fn expire_on_follower(consensus: Consensus, proposals: ProposalQueue) {
     }
 }
 
-/// Checkpoints the remaining TTL of leases, and retries until the entry is applied: until then their TTL in the log is uncertain.
+/// Checkpoints remaining TTLs. Retries until the entry is applied, because the logged TTLs are unknown until then.
 async fn checkpoint(
     proposals: ProposalQueue,
     term: Term,

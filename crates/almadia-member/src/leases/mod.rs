@@ -1,11 +1,11 @@
 //! Tracks the remaining TTL of leases.
 //!
-//! Only the current leader counts lease time. It records remaining TTLs in the log (`LeaseCheckpoint`), and revokes
+//! Only the current leader runs lease timers. It records remaining TTLs in the log (`LeaseCheckpoint`), and revokes
 //! expired leases through the log (`LeaseRevoke`).
 //!
 //! [`timers`] computes deadlines using [`clock`], [`lessor`] is the leader's task that acts on them, and [`renewals`]
 //! forwards client renewals to the leader. The store's views determine which leases exist. `docs/internals/leases.md`
-//! has the bounds.
+//! documents the timing guarantees.
 
 mod clock;
 mod lessor;
@@ -64,7 +64,6 @@ impl LeaseClient {
         }
     }
 
-    /// The client for requests to the leader.
     pub(crate) fn leader_client(&self) -> &LeaderClient {
         &self.leader_client
     }
@@ -172,7 +171,7 @@ impl Member {
     }
 }
 
-/// splitmix64's finisher (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
+/// The SplitMix64 finalizer (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
 fn mixed(number: u64) -> u64 {
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -1,6 +1,6 @@
-//! Batches the clients' lease renewals on their way to the leader.
+//! Batches client lease renewals and sends them to the leader.
 //!
-//! The renewals that queue up during one request make the next request. This task never renews a lease that no client keeps alive.
+//! Renewals queued while a request is in flight form the next batch. Leases are renewed only at a client's request.
 
 use crate::leader::{
     LeaderClient, LeaderRequest, LeaderRequestError, LeaderRequestKind, LeaderResponseKind, LeaseIds,
@@ -14,7 +14,7 @@ const QUEUE_MAX: usize = 8 * 1024;
 /// Maximum number of renewals in one request.
 const BATCH_MAX: usize = 1024;
 
-/// A lease to renew, and its caller.
+/// A lease to renew, and the channel for the result.
 pub type QueuedRenewal = (LeaseId, oneshot::Sender<RenewalResult>);
 
 /// The result of one attempt to renew a lease.
@@ -26,7 +26,7 @@ pub enum RenewalResult {
     Failed(LeaderRequestError),
 }
 
-/// Starts the task and returns its queue; the task ends with the queue.
+/// Spawns the batching task and returns its queue. The task exits when all senders are dropped.
 pub fn start(leader_client: LeaderClient) -> mpsc::Sender<QueuedRenewal> {
     let (queue, queue_rx) = mpsc::channel(QUEUE_MAX);
     tokio::spawn(run(queue_rx, leader_client));

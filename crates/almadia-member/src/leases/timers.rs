@@ -13,21 +13,21 @@ use tokio::time::Instant;
 /// The minimum interval between two checkpoints of a lease.
 const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// After an outage a holder needs time to reconnect. Between two renewals a lease is extended by this much at most for
-/// that, or by its TTL if that is less, so that repeated outages do not keep an abandoned lease alive.
+/// Maximum grace period for a lease holder to reconnect after outages, also capped at the lease's TTL. The limit
+/// applies to the total between two renewals, so that repeated outages cannot keep an abandoned lease alive.
 const GRACE_MAX: Duration = Duration::from_secs(3);
 
-/// Replaces a deadline that would overflow.
+/// Fallback duration for deadlines that would overflow.
 const FAR_FUTURE: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 /// The timers of all leases, maintained by the leader for one term.
 #[derive(Debug)]
 pub struct LeaseTimers {
     term: Term,
-    /// The leases that are tracked; always the newest view's.
+    /// The lease table of the latest view.
     table: LeaseTable,
     running: BTreeMap<LeaseId, LeaseTimer>,
-    /// One timer for each lease that is not ending; never later than the lease's next due time.
+    /// One timer per unexpired lease, set no later than its next checkpoint or deadline.
     timers: BTreeSet<(Instant, LeaseId)>,
     /// Expired leases to revoke.
     expired: VecDeque<LeaseId>,
@@ -73,7 +73,7 @@ pub enum Renewal {
 }
 
 impl LeaseTimers {
-    /// Begins a term: every lease has the remaining TTL of its last checkpoint.
+    /// Creates the timers for a new term. Each lease starts with its last checkpointed TTL.
     pub fn begin(term: Term, table: &LeaseTable, now: Instant) -> Self {
         let mut timers = Self {
             term,
@@ -144,8 +144,8 @@ impl LeaseTimers {
         Renewal::Renewed(running.ttl_s)
     }
 
-    /// Seconds granted and time left. An expired lease exists until its revocation is applied: if that entry is lost, the
-    /// next leader continues from the last checkpoint.
+    /// Returns the granted TTL in seconds and the remaining TTL. An expired lease exists until its revocation is
+    /// applied, because the next leader resumes from the last checkpoint if that entry is lost.
     pub fn time_left(&self, id: LeaseId, now: Instant) -> Option<(i64, Duration)> {
         let running = self.running.get(&id)?;
         let left = running.deadline.saturating_duration_since(now);
@@ -153,14 +153,14 @@ impl LeaseTimers {
         Some((running.ttl_s, left.max(Duration::from_millis(1))))
     }
 
-    /// Every lease with its deadline, by id.
+    /// Returns all leases with their deadlines, sorted by lease ID.
     pub fn deadlines(&self) -> Vec<(Instant, LeaseId)> {
         let each = self.running.iter().map(|(id, running)| (running.deadline, *id));
         each.collect()
     }
 
-    /// Extends the leases that would end before their holders can have noticed the end of an outage. A client that backs
-    /// off waits about as long again as the outage has lasted.
+    /// Extends the leases that would expire before their holders can reconnect after an outage. With backoff, a
+    /// client's retry delay is roughly the duration of the outage.
     pub fn extend_after(&mut self, outage: Duration, now: Instant) {
         let until = now + outage.min(GRACE_MAX);
         for (_, id) in self.timers.iter().take_while(|(timer, _)| *timer < until) {
@@ -194,7 +194,7 @@ impl LeaseTimers {
         }
     }
 
-    /// Takes up to `count_max` expired leases, in the order of their expiry, with the entries that granted them.
+    /// Dequeues up to `count_max` expired leases in expiry order, each with the log index of its grant.
     pub fn take_expired(&mut self, count_max: usize) -> Vec<(LeaseId, LogIndex)> {
         let mut taken = Vec::new();
         while taken.len() < count_max
@@ -212,7 +212,7 @@ impl LeaseTimers {
         self.expired.extend(ids);
     }
 
-    /// Takes the checkpoints to propose for up to `count_max` leases. Until [`LeaseTimers::finish_checkpoints`] their TTL in the log is uncertain.
+    /// Dequeues up to `count_max` checkpoints. The logged TTLs are unknown until [`LeaseTimers::finish_checkpoints`].
     pub fn take_checkpoints(&mut self, count_max: usize, now: Instant) -> Vec<LeaseRemaining> {
         let mut checkpoints = Vec::new();
         while checkpoints.len() < count_max
@@ -313,8 +313,7 @@ fn full_ttl(lease: &Lease) -> Duration {
     ttl
 }
 
-/// Returns the checkpoint interval of an unrenewed lease: a tenth of its TTL, which bounds the extension by a leader
-/// change.
+/// Returns an unrenewed lease's checkpoint interval: a tenth of its TTL. This bounds the extension on failover.
 fn checkpoint_interval(ttl: Duration) -> Duration {
     (ttl / 10).max(CHECKPOINT_INTERVAL_MIN)
 }

@@ -197,7 +197,7 @@ fn renewal_waits_for_checkpoint_to_be_cleared() {
     assert_eq!(scene.left_ms(1), Some(10_000));
 }
 
-/// A lease does not end while its renewal waits for the log.
+/// A lease does not expire while its renewal is waiting for a log entry to be applied.
 #[test]
 fn pending_renewal_extends_the_deadline() {
     let mut scene = TimerFixture::new();

@@ -1,4 +1,4 @@
-//! Frees memory and disk space at the pace at which writes and compactions use them.
+//! Reclaims memory and disk space fast enough to keep up with writes and compactions.
 
 use super::{Maintenance, TICK};
 use almadia_consensus::{BackgroundJob, ConsensusStopped, Urgency};
@@ -7,14 +7,14 @@ use almadia_store::disk::{DiskStore, StorageError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The size of a slice: less than a millisecond of the worker's time, for which the next batch waits.
+/// Revisions processed per step. A step delays the next apply batch by less than a millisecond.
 const SLICE_REVISIONS: usize = 64;
 
-/// Polling interval for memory usage. At a write rate of 50 MB/s, a check is up to 5 MB late.
+/// Polling interval for memory usage. At a write rate of 50 MB/s, usage grows by 5 MB between checks.
 const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Maintenance {
-    /// Drops and evicts slice by slice; the worker applies entries between two slices. Makes the checkpoints that eviction needs.
+    /// Drops compacted revisions and evicts records in small steps between applies, checkpointing as eviction requires.
     pub(super) async fn free_memory(&self) -> Result<(), ConsensusStopped> {
         let mut retry_at = Instant::now();
         loop {
@@ -47,7 +47,7 @@ impl Maintenance {
         }
     }
 
-    /// Rewrites segments for as long as they have garbage.
+    /// Garbage-collects segments by rewriting them.
     pub(super) async fn free_disk(&self) -> Result<(), ConsensusStopped> {
         let (mut pause, mut has_failed) = (TICK, false);
         loop {
@@ -78,8 +78,7 @@ impl Maintenance {
         }
     }
 
-    /// Runs a job on the storage thread with the latest view, because the disk store ignores views older than its
-    /// checkpoint.
+    /// Runs a job on the storage thread with the latest view. The disk store ignores views older than its checkpoint.
     pub(super) async fn on_keeper<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut DiskStore, &View) -> T + Send + 'static,
@@ -90,7 +89,7 @@ impl Maintenance {
     }
 }
 
-/// Garbage collection gets more time as it falls behind, and as the volume fills.
+/// Returns the urgency of garbage collection, which rises as garbage accumulates and the volume fills.
 fn urgency(file_bytes: u64, live_bytes: u64, free_bytes: u64) -> Urgency {
     let garbage_bytes = file_bytes.saturating_sub(live_bytes);
     if garbage_bytes > live_bytes.min(free_bytes) {

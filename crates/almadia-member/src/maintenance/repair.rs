@@ -31,8 +31,8 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum backoff after a failed repair. Each attempt scans all keys.
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 
-/// When every peer has responded without a deletion for this long, the repair gives up its time and author. One response is not
-/// enough, because the peer may be catching up or may have failed to read its own disk.
+/// Time after which a deletion that no peer has is repaired without its timestamp and author. A single negative
+/// response is not enough, because the peer may be catching up or may have failed to read its own disk.
 const PROVENANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of one attempt to repair all corrupt segments.

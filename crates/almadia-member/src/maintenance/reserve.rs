@@ -1,4 +1,4 @@
-//! Keeps disk space for high-priority writes, and reports which prefixes fill the store.
+//! Reserves disk space for high-priority writes, and reports the largest key prefixes.
 
 use crate::gate::{DiskSpace, Margin};
 
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 /// Interval between reports of the largest prefixes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The state of the volume at one check.
+/// A sample of the volume's usage.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DiskReading {
     pub(super) level: DiskSpace,
@@ -26,14 +26,14 @@ pub(super) struct DiskReading {
 /// Decides how long high-priority overwrites may continue on a nearly full volume.
 #[derive(Debug, Default)]
 pub(super) struct DiskReserve {
-    /// The WAL's byte count when half of the headroom was gone.
+    /// The WAL byte counter at the time when free space fell below half of the headroom.
     short_since_bytes: Option<u64>,
 }
 
 impl DiskReserve {
-    /// The reserve ends at half of the headroom, plus half a WAL file. That last allowance needs no free space, because
-    /// WAL files are preallocated, and it lets heartbeats outlast a checkpoint that briefly takes the headroom. The rest
-    /// is kept for deletions and compactions.
+    /// Returns the disk margin. The reserve is exhausted once half of the headroom is used and another half of a WAL
+    /// file is written. That allowance needs no free space, as WAL files are preallocated, and keeps heartbeats working
+    /// while a checkpoint briefly uses the headroom. The remainder is kept for deletions and compactions.
     pub(super) fn margin(&mut self, disk: DiskReading) -> Margin {
         let is_short = disk.level != DiskSpace::Sufficient && disk.free_bytes < disk.headroom_bytes / 2;
         self.short_since_bytes = is_short.then(|| self.short_since_bytes.unwrap_or(disk.written_bytes));
@@ -45,7 +45,7 @@ impl DiskReserve {
     }
 }
 
-/// Logs which prefixes take the space while a limit is near or reached.
+/// Logs the largest key prefixes while a limit is near or reached.
 #[derive(Debug, Default)]
 pub(super) struct ConsumerLog {
     /// When the last report was made, and whether puts were rejected then.

@@ -1,23 +1,23 @@
 //! Decides how much of the applied log is kept for members that lag.
 //!
-//! No follower, however slow, makes the leader keep more.
+//! Retention is bounded regardless of how slow a follower is.
 
 use almadia_command::LogIndex;
 use std::collections::VecDeque;
 
-/// Entries that every member keeps before its applied index, unless they take more than half of a checkpoint interval.
+/// Number of applied entries that every member retains, capped in bytes at half a checkpoint interval.
 const KEPT_ENTRIES: u64 = 10_000;
 
-/// For a member that lags further, the leader keeps a log of up to these fractions of a snapshot's size and of the free
-/// space. A large store takes longer to restart than the usual log lasts, so every restart would end in a snapshot.
+/// Divisors of the snapshot size and of the free space that cap the log retained for a lagging member. A large store's
+/// restart outlasts the default retention, so without this every restart would require a snapshot.
 const SNAPSHOT_SHARE: u64 = 2;
 const FREE_SPACE_SHARE: u64 = 8;
 
-/// For a snapshot transfer the leader keeps the size of the snapshot and two checkpoint intervals, but at most this
-/// fraction of the free space. A follower that needs more receives data more slowly than clients write it.
+/// Divisor of the free space that caps the log retained for a snapshot transfer, normally the snapshot size plus two
+/// checkpoint intervals. A follower that needs more is receiving data more slowly than clients write it.
 const TRANSFER_FREE_SPACE_SHARE: u64 = 2;
 
-/// Samples of the log's growth are at least this fraction of a checkpoint interval apart, which bounds their number.
+/// Maximum number of log size samples per checkpoint interval.
 const SAMPLES_PER_CHECKPOINT: u64 = 256;
 
 /// The inputs of a retention decision.
@@ -26,15 +26,15 @@ pub(super) struct LogUsage {
     pub(super) applied: LogIndex,
     pub(super) snapshot_bytes: u64,
     pub(super) free_bytes: u64,
-    /// The last entry that no snapshot transfer needs, if there is a transfer.
+    /// The highest index that active snapshot transfers allow to be purged, or `None` if there are none.
     pub(super) transferred: Option<LogIndex>,
 }
 
-/// Converts the limits from bytes to entries. An average would not do, because entries differ in size by a factor of 10,000.
+/// Maps byte limits to log indexes by sampling. Entry sizes vary by a factor of 10,000, so an average is unusable.
 #[derive(Debug)]
 pub(super) struct LogRetention {
     checkpoint_bytes: u64,
-    /// The last entry and the bytes written at some moments since the member started, oldest first.
+    /// Samples of the last log index and the bytes written since startup, oldest first.
     samples: VecDeque<(LogIndex, u64)>,
 }
 
@@ -46,7 +46,7 @@ impl LogRetention {
         }
     }
 
-    /// Records that the log has the entries after `purged` up to `last`.
+    /// Records a sample for a log that spans the indexes `(purged, last]`.
     pub(super) fn sample(&mut self, purged: LogIndex, last: LogIndex, written_bytes: u64) {
         let step = self.checkpoint_bytes / SAMPLES_PER_CHECKPOINT;
         if self
@@ -61,8 +61,8 @@ impl LogRetention {
         }
     }
 
-    /// The last entry that may be purged. `replicated` has each member's last entry on a leader, and is empty elsewhere.
-    /// It has 0 for a member that has not responded to this leader yet, such as the previous leader while it restarts.
+    /// Returns the highest index that may be purged. `replicated` yields each member's match index, and is empty on
+    /// followers. The index is 0 for a member that has not responded yet, such as a restarting former leader.
     pub(super) fn purgeable(&self, usage: LogUsage, replicated: impl Iterator<Item = LogIndex>) -> LogIndex {
         let share_bytes = usage.free_bytes / FREE_SPACE_SHARE;
         let usual_bytes = (self.checkpoint_bytes / 2).min(share_bytes);
@@ -88,7 +88,7 @@ impl LogRetention {
             .fold(usual.min(usage.applied), LogIndex::min)
     }
 
-    /// The last entry that is known to have at least `bytes` of log after it.
+    /// Returns the highest sampled index that is followed by at least `bytes` of log.
     fn keeping(&self, bytes: u64) -> LogIndex {
         let written = self.samples.back().map_or(0, |(_, written)| *written);
         let sample = self.samples.iter().rfind(|(_, then)| written - then >= bytes);
@@ -109,7 +109,7 @@ mod tests {
         transferred: None,
     };
 
-    /// A log of entries with 1,000 bytes each.
+    /// Creates the retention state for a log of 1,000-byte entries.
     fn retention() -> LogRetention {
         let mut retention = LogRetention::new(64 * MB);
         for last in (0..=APPLIED).step_by(1000) {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn log_is_kept_for_a_member_until_a_snapshot_is_cheaper() {
+    fn log_is_retained_for_lagging_member_until_snapshot_is_cheaper() {
         assert_eq!(kept(LARGE, &[0, 500_000]), 500_000);
         assert_eq!(kept(LARGE, &[2_000_001, 500_000]), 500_000);
         assert_eq!(kept(LARGE, &[0, APPLIED]), 2_000_000, "its position is unknown");
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_transfer_keeps_a_bounded_log() {
+    fn log_retention_is_bounded_during_snapshot_transfer() {
         let since = |lag| LogUsage {
             transferred: Some(LogIndex(APPLIED - lag)),
             ..LARGE

@@ -6,10 +6,10 @@ use almadia_disk::{Disk, DiskError, Space};
 /// Number of WAL files that the headroom covers in addition to the prepared spares.
 const EXTRA_SPARE_FILES: u64 = 2;
 
-/// The gate closes below this much free space, or a twentieth of the volume if that is less.
+/// Minimum free space for accepting puts, capped at 5% of the volume size.
 const FREE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 
-/// The space of a member's volumes. Without `--wal-dir` they are the same volume.
+/// The space on the data and WAL volumes, which are the same unless `--wal-dir` is set.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Volumes {
     pub(super) data: Space,
@@ -32,17 +32,17 @@ impl Volumes {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SpaceRequirement {
     pub(super) spare_bytes: u64,
-    /// A checkpoint writes at most about as much as the log has grown since the last one.
+    /// The log growth since the last checkpoint, which is an approximate upper bound on the size of the next one.
     pub(super) checkpoint_bytes: u64,
     pub(super) spares_ready: usize,
     pub(super) spares_fail: bool,
-    /// Space is kept for high-priority writes.
+    /// Whether space is reserved for high-priority writes.
     pub(super) has_reserve: bool,
 }
 
 impl SpaceRequirement {
-    /// The space for WAL files and the next checkpoint. The files get at most a quarter of the volume, so that tiny volumes work. The
-    /// checkpoint always gets its space, because nothing is freed without one.
+    /// Returns the space needed for WAL files and the next checkpoint. WAL files are capped at a quarter of the volume
+    /// to support tiny volumes. The checkpoint is not capped, because no space can be freed without one.
     pub(super) fn working_bytes(&self, space: Space) -> u64 {
         let files = (EXTRA_SPARE_FILES * self.spare_bytes).min(space.total_bytes / 4);
         volume_share(space).max(files + self.checkpoint_bytes)
@@ -63,8 +63,7 @@ impl SpaceRequirement {
         space.free_bytes.saturating_sub(self.headroom(space))
     }
 
-    /// Returns the display name, space and requirement of the volume with the least free space relative to its
-    /// headroom.
+    /// Returns the name, space and requirement of the volume with the least free space relative to its headroom.
     pub(super) fn tightest(self, volumes: Volumes) -> (&'static str, Space, Self) {
         let slack =
             |need: Self, space: Space| i128::from(space.free_bytes) - i128::from(need.headroom(space));

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 /// Timeout of the leader's response, which must fit into a bootstrap exchange.
 const LEADER_MAX: Duration = Duration::from_secs(2);
 
-/// The response in a cluster whose members are added manually.
+/// The hint sent to a joining member if the cluster's membership is managed manually.
 const BY_HAND: &str = "run 'member add' with this member's peer URL; if another member had that URL, run 'member remove' for it first";
 
 impl Admission for Member {

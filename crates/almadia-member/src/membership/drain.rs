@@ -1,7 +1,7 @@
 //! Drains client requests before a scale-down removes the member.
 //!
-//! The member serves clients until only they block its removal. It then rejects new requests, finishes those in flight,
-//! and notifies the leader, which removes it. No request is interrupted.
+//! The member serves clients until draining is the last step before its removal. It then rejects new requests, finishes
+//! those in flight, and notifies the leader, which removes it. No request is interrupted.
 //!
 //! This module implements the sequence and the timeout. The client services perform the drain.
 
@@ -62,7 +62,7 @@ impl Clients {
 }
 
 impl Member {
-    /// Waits until this member is the next to be removed and only its clients block that. The client services must then
+    /// Waits until this member is the next to be removed and must drain its clients. The client services must then
     /// reject new requests, finish those in flight, and call [`Member::serves_nobody`].
     pub async fn is_next_to_leave(&self) {
         let begun = |drain_state: &DrainState| *drain_state != DrainState::Serving;
@@ -95,8 +95,8 @@ impl Member {
     }
 }
 
-/// Reports to the leader that this member is beyond the target size, for as long as it is: the leader removes no running member that does
-/// not know the new size. Reports again at once when the clients are drained.
+/// Sends leave requests while this member is beyond the target size, and immediately after the drain completes. The
+/// leader never removes a running member that has not acknowledged the new size.
 pub(super) async fn leave(member: &Member) {
     let clients = member.inner.membership.clients();
     let mut ticks = member.consensus().ticks(TICK);
@@ -129,7 +129,7 @@ pub(super) async fn leave(member: &Member) {
     }
 }
 
-/// Drains a read replica and requests its removal. It need not wait for other members, because no quorum depends on it.
+/// Drains a read replica and requests its removal. It does not wait for other members, as it is in no quorum.
 async fn leave_as_replica(member: &Member, clients: &Clients) {
     clients.begin_to_part();
     let removal = Change::Remove(member.id().0);

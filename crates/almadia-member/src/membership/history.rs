@@ -48,7 +48,7 @@ struct Pages {
     lines: VecDeque<MembershipEvent>,
 }
 
-/// The context that helps to describe a change.
+/// The context needed to describe a membership change.
 struct ChangeContext<'a> {
     reconciling: Option<&'a ReconcileOptions>,
     removed_by_hand: Option<MemberId>,
@@ -262,7 +262,7 @@ impl ChangeContext<'_> {
         }
     }
 
-    /// The voter with the same name.
+    /// Returns the voter that has the same name as the given member.
     fn predecessor<'a>(
         &self,
         one: &ClusterMember,

@@ -13,16 +13,16 @@ const TICK: Duration = Duration::from_millis(100);
 /// Interval between status requests to the leader.
 const CALL: Duration = Duration::from_secs(5);
 
-/// The information about itself that a member publishes.
+/// The attributes that a member publishes to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublishedInfo {
-    /// Its name.
+    /// The member name.
     pub name: String,
-    /// Its client URLs.
+    /// The advertised client URLs.
     pub client_urls: Vec<String>,
 }
 
-/// Runs until consensus ends.
+/// Runs membership maintenance until consensus stops.
 pub async fn run(member: Member, change_service: ChangeService) {
     tokio::select! {
         () = look(&member) => {}
@@ -34,7 +34,7 @@ pub async fn run(member: Member, change_service: ChangeService) {
     }
 }
 
-/// Detects in the newest applied membership that this member was removed.
+/// Checks the latest applied membership for this member's removal.
 async fn look(member: &Member) {
     let mut ticks = member.consensus().ticks(TICK);
     let mut seen = Bytes::new();

@@ -179,7 +179,7 @@ impl Member {
         Err(MembershipRefusal::IdTaken.into())
     }
 
-    /// Removes a member; its id is never used again.
+    /// Removes a member. Its ID is never reused.
     ///
     /// # Errors
     /// [`MemberChangeError`].
@@ -207,7 +207,7 @@ impl Member {
         Ok(ChangeResult { member: id, members })
     }
 
-    /// Changes a member's peer URLs, and nothing else.
+    /// Updates only the peer URLs of a member.
     ///
     /// # Errors
     /// [`MemberChangeError`].
@@ -308,7 +308,7 @@ impl Member {
         self.consensus().applied_members()
     }
 
-    /// A member's peer URLs by the newest membership in the log; after a restart, the applied one may be much older.
+    /// Returns a member's peer URLs from the latest membership entry. The applied one may be stale after a restart.
     pub fn registered_peer_urls(&self, id: MemberId) -> Vec<String> {
         let found = self.consensus().members().into_iter().find(|one| one.id == id);
         found.map(|one| one.info.peer_urls).unwrap_or_default()
@@ -319,7 +319,7 @@ impl Member {
         self.consensus().is_removed(id)
     }
 
-    /// Like [`Member::is_removed`], for callers that must not keep the member alive: its own connections.
+    /// Like [`Member::is_removed`], as a closure that does not keep the member alive. Used by its peer connections.
     pub fn knows_removed(&self) -> impl Fn(MemberId) -> bool + Send + Sync + 'static {
         let inner = Arc::downgrade(&self.inner);
         move |id| {
@@ -336,7 +336,7 @@ impl Member {
         seen.ok_or(MembershipRefusal::MemberNotFound.into())
     }
 
-    /// Requests a change from the leader, and waits until it is applied here.
+    /// Requests a change from the leader, and waits until it is applied locally.
     async fn change(&self, change: Change) -> Result<ChangeResult, MemberChangeError> {
         self.change_by(Bytes::new(), change).await
     }
@@ -346,7 +346,7 @@ impl Member {
         self.see(&done).await
     }
 
-    /// Waits until a change is applied here.
+    /// Waits until a change is applied locally.
     async fn see(&self, done: &CompletedChange) -> Result<ChangeResult, MemberChangeError> {
         let applied = timeout(
             self.request_limit(),

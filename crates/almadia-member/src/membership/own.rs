@@ -27,9 +27,9 @@ pub(crate) struct OwnMembership {
     request_limit: Duration,
     /// The RNG for new member IDs.
     random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
-    /// Stays true once set; see [`Member::is_learner`].
+    /// Caches that this member is no longer a learner. Never reset; see [`Member::is_learner`].
     has_vote: AtomicBool,
-    /// Stays true once set; see [`Member::awaits_vote`].
+    /// Caches that this member's promotion is complete. Never reset; see [`Member::awaits_vote`].
     is_full_voter: AtomicBool,
     rules: Mutex<ChangeRules>,
     is_stopping: AtomicBool,
@@ -92,12 +92,12 @@ impl Member {
         self.inner.membership.cluster
     }
 
-    /// This member's id.
+    /// Returns the member ID.
     pub fn id(&self) -> MemberId {
         self.inner.membership.own
     }
 
-    /// Marks the member as stopping: it is not ready from now on, but goes on serving its clients.
+    /// Marks the member as stopping. It reports not ready, but continues to serve clients.
     pub fn begin_to_stop(&self) {
         self.inner.membership.is_stopping.store(true, Ordering::Relaxed);
     }
@@ -107,7 +107,7 @@ impl Member {
         self.inner.membership.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// Returns true while this member is a learner, by the newest membership applied here. Cheap for voters.
+    /// Returns true if this member is a learner in the locally applied membership. Cheap for voters.
     pub fn is_learner(&self) -> bool {
         // A vote is permanent: a voter never becomes a learner again.
         if self.inner.membership.has_vote.load(Ordering::Relaxed) {
@@ -119,8 +119,8 @@ impl Member {
         own.is_some_and(|own| own.is_learner)
     }
 
-    /// Returns true while this member is meant to vote, but cannot yet replace another voter in the quorum. False for
-    /// learners and read replicas. Cheap for voters.
+    /// Returns true if this member was added as a voter, but cannot yet stand in for a failed voter in the quorum.
+    /// Returns false for learners and read replicas. Cheap for voters.
     pub fn awaits_vote(&self) -> bool {
         let is_full_voter = &self.inner.membership.is_full_voter;
         if is_full_voter.load(Ordering::Relaxed) || self.read_replica().is_some() {
@@ -140,7 +140,7 @@ impl Member {
         }
     }
 
-    /// Whether the applied membership lists this member with another name or other client URLs than its own.
+    /// Returns true if the applied membership has an outdated name or client URLs for this member.
     pub(super) fn must_publish(&self) -> bool {
         let info = &self.inner.membership.info;
         let listed = self.members().into_iter().find(|one| one.id == self.id());
@@ -149,8 +149,8 @@ impl Member {
         })
     }
 
-    /// Waits until the member list has this member's name and client URLs. The member must have caught up. The wait
-    /// ends with the request timeout, because a cluster that cannot write may still serve reads.
+    /// Waits until the member list has this member's name and client URLs. The member must have caught up. Gives up
+    /// after the request timeout, because a cluster that cannot write may still serve reads.
     pub async fn wait_until_published(&self) {
         let deadline = Instant::now() + self.inner.membership.request_limit;
         while self.must_publish() && Instant::now() < deadline {
@@ -172,7 +172,7 @@ impl Member {
         rules.expect("no task panics while copying a value")
     }
 
-    /// Waits until this member has read in its log that it was removed from the cluster.
+    /// Waits until this member learns of its removal from its own log.
     pub async fn removed(&self) {
         let mut removed = self.inner.membership.removed.subscribe();
         // The sender lives as long as this member.
@@ -211,7 +211,7 @@ impl Member {
             .is_some_and(|(rank, target_size)| target_size > 0 && rank >= target_size)
     }
 
-    /// The target size of the cluster, as far as this member knows.
+    /// Returns the last known target size of the cluster.
     pub fn wished_size(&self) -> Option<u32> {
         self.inner
             .membership

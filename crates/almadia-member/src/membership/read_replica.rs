@@ -1,7 +1,7 @@
-//! Holds a member's own state as a read replica.
+//! Holds the local state of a read replica.
 //!
-//! A read replica is a learner that serves all client requests. Like a follower, it forwards writes and lease renewals and asks
-//! the leader for a read index. The leader's side is in `reconcile/replicas.rs`.
+//! A read replica is a learner that serves all client requests. Like a follower, it forwards writes and lease renewals
+//! and asks the leader for a read index. The leader's side is in `reconcile/replicas.rs`.
 
 use crate::member::Member;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,11 +9,11 @@ use tokio::sync::watch;
 
 #[derive(Debug)]
 pub(crate) struct ReadReplica {
-    /// `None` in a static cluster, where an operator adds and removes the replica.
+    /// The replica's ordinal, or `None` in a static cluster, where an operator adds and removes replicas.
     ordinal: Option<u32>,
     /// The desired number of read replicas. Only the replicas know it.
     pub(super) target_size: watch::Receiver<Option<u32>>,
-    /// The entry that added this member is applied. Stays true once set.
+    /// Whether the entry that added this member has been applied. Never reset.
     has_joined: AtomicBool,
 }
 
@@ -26,7 +26,7 @@ impl ReadReplica {
         }
     }
 
-    /// Unlike voters, replicas also leave at a target size of 0: the cluster does not need their data.
+    /// Returns true if beyond the target size. Unlike voters, replicas leave at size 0, as their data is not needed.
     pub(super) fn is_surplus(&self) -> bool {
         let known = self.ordinal.zip(*self.target_size.borrow());
         known.is_some_and(|(ordinal, size)| ordinal >= size)
@@ -34,10 +34,10 @@ impl ReadReplica {
 }
 
 impl Member {
-    /// True while this member serves only the requests that etcd's learners serve. Cheap for voters and read replicas.
+    /// Returns true if this member serves only the requests allowed on etcd learners. Cheap for voters and replicas.
     ///
-    /// A read replica is restricted until it has applied the entry that added it. Before that, its store may lack even the users
-    /// and permissions that requests are checked against.
+    /// A read replica is restricted until it has applied the entry that added it. Before that, its store may lack even
+    /// the users and permissions that requests are checked against.
     pub fn is_restricted_learner(&self) -> bool {
         let Some(replica) = self.read_replica() else {
             return self.is_learner();

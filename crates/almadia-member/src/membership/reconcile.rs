@@ -136,8 +136,7 @@ impl Reconciler {
         ))
     }
 
-    /// Records a leave request from a member beyond the target size. Responds "done" if only its clients block the
-    /// removal.
+    /// Records a leave request from a member beyond the target size. Responds "done" if only the drain remains.
     pub(crate) fn hear_leave(&self, leave: &Leave) -> ChangeResponse {
         self.reconciler_state.leaves(leave);
         let (member, membership) = (MemberId(leave.member), self.consensus.membership_view());

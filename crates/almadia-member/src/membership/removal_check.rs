@@ -41,8 +41,8 @@ pub async fn watch_for_removal(member: Member, bootstrap: BootstrapService) {
     }
 }
 
-/// Logs and returns the end of the member's log, unless that was `logged` already. After a lost quorum operators choose the survivor by
-/// this line: without a quorum they cannot log in to ask.
+/// Logs the last log ID unless it equals `logged`, and returns it. Operators use this message to choose the survivor
+/// after a quorum loss, when they cannot authenticate to query the members.
 fn log_position(member: &Member, logged: Option<LogId>) -> Option<LogId> {
     let status = member.status();
     let last = member.inner.storage.log_id_at(status.last_log)?;

@@ -7,8 +7,8 @@ use almadia_command::{LogIndex, MemberId};
 use bytes::Bytes;
 use prost::Message;
 
-/// The number in [`Outcome::Refused`] for an author without the role `root`. [`MembershipRefusal`] is exhaustive and has no such variant, so
-/// members of all releases report a timeout; the API layer then checks the caller again for the exact error.
+/// The [`Outcome::Refused`] code for an author without the `root` role. [`MembershipRefusal`] is exhaustive and has no
+/// such variant, so all releases report a timeout. The API layer then rechecks the caller to return the exact error.
 const PERMISSION_DENIED: u32 = 100;
 
 /// A request for one membership change.
@@ -20,10 +20,10 @@ pub struct ChangeRequest {
     /// Whether to skip the quorum check, because the requester has [`ChangeRules::is_strict`] disabled.
     #[prost(bool, tag = "9")]
     pub is_reckless: bool,
-    /// See [`ChangeRules::learners_max`]; 0 for its default.
+    /// See [`ChangeRules::learners_max`]. 0 selects the default.
     #[prost(uint32, tag = "10")]
     pub learners_max: u32,
-    /// The encoded [`Author`](almadia_command::Author) of a client's change; empty for the cluster's own changes.
+    /// The encoded [`Author`](almadia_command::Author) of a client request, or empty for internal changes.
     #[prost(bytes = "bytes", tag = "11")]
     pub author: Bytes,
 }
@@ -95,7 +95,7 @@ pub enum Change {
     #[prost(message, tag = "7")]
     JoinRequest(JoinRequest),
     /// A member reports that it is beyond the target size. The leader only records the report, and responds "done" if
-    /// only the member's clients block the removal.
+    /// the removal is waiting only for the client drain.
     #[prost(message, tag = "8")]
     Leave(Leave),
 }

@@ -60,8 +60,8 @@ impl ValidationContext<'_> {
         decided.unwrap_or_else(Decision::Refuse)
     }
 
-    /// Like [`ValidationContext::decide`], for a request that arrived `waited` ago. The removal of a working voter also needs a
-    /// remaining majority that has responded since then, because a member that has just failed still counts as active.
+    /// Like [`ValidationContext::decide`], for a request that arrived `waited` ago. Removing an active voter also
+    /// requires responses from a remaining majority since then, because a member that just failed still appears active.
     pub fn decide_after(&self, change: &Change, waited: Duration) -> Decision {
         let decision = self.decide(change);
         if let Decision::Write(MemberChange::Remove(id), _) = decision
@@ -84,7 +84,7 @@ impl ValidationContext<'_> {
         decision
     }
 
-    /// A member that was added as a voter and has caught up.
+    /// Returns a pending voter that has caught up and can be promoted.
     pub fn ripe(&self) -> Option<MemberId> {
         let ripe = |one: &&MemberProgress| {
             let waits = one.member.info.voter_to_be && !one.member.votes;
@@ -151,7 +151,7 @@ impl ValidationContext<'_> {
         Ok(Decision::Write(MemberChange::Remove(id), id))
     }
 
-    /// The members that stay must include a majority that has started and is reachable.
+    /// Checks that a majority of the remaining members have started and are reachable.
     fn check_leaving(&self, leaving: &MemberProgress) -> Result<(), MembershipRefusal> {
         let stays = |one: &&MemberProgress| one.member.id != leaving.member.id;
         let staying: Vec<&MemberProgress> = self.voting().filter(stays).collect();
@@ -236,7 +236,7 @@ impl ValidationContext<'_> {
         self.members.iter().find(|one| one.member.id == id)
     }
 
-    /// The voters and the future voters: etcd's voting members.
+    /// Returns the current and pending voters, which correspond to etcd's voting members.
     fn voting(&self) -> impl Iterator<Item = &MemberProgress> {
         self.members.iter().filter(|one| !one.member.is_learner)
     }
@@ -245,8 +245,8 @@ impl ValidationContext<'_> {
         one.member.id == self.own || one.silent_for.is_some_and(|silent| silent <= self.silent_max)
     }
 
-    /// Checks that the reachable members, and for a new voter also the started members, remain a majority if the new
-    /// member counts as down.
+    /// Checks that a majority remains reachable if the new member is counted as down. When adding a voter, also checks
+    /// that a majority has started.
     fn check_coming(&self, add: &Add) -> Result<(), MembershipRefusal> {
         let voting = self.voting().count();
         let started = self.voting().filter(|one| is_started(one)).count();

@@ -1,12 +1,12 @@
-//! Turns the survivor of a lost quorum into a new cluster of one: `--force-new-cluster`.
+//! Implements `--force-new-cluster`, which creates a single-member cluster after a quorum loss.
 //!
-//! The member keeps its id and its whole log, and gets a new cluster id, so that the handshake rejects its former peers. Two empty files in
-//! the data directory hold the state; each step is synced before the next:
+//! The member keeps its ID and log, but gets a new cluster ID, so that the handshake rejects its former peers. Two
+//! empty marker files in the data directory track progress. Each step is synced before the next:
 //!
-//! 1. `FORCING-<new cluster id>` is created. Alone it means nothing: the next start removes it.
-//! 2. `IDENT` gets the new cluster id. This decides: from now on every start finishes the recovery, with or without the flag.
-//! 3. The log gets a membership of this member alone.
-//! 4. The file is renamed to `FORCED`, which means "the flag was set at the last start". It is removed by a start without the flag.
+//! 1. `FORCING-<new cluster id>` is created. If the member crashes here, the next start removes the file.
+//! 2. The new cluster ID is written to `IDENT`. From this commit point, any start completes the recovery.
+//! 3. A membership entry that contains only this member is appended to the log.
+//! 4. The file is renamed to `FORCED` to record that the flag was set. A start without the flag removes it.
 
 use super::{NodeError, NodeOptions};
 use almadia_command::ClusterId;
@@ -23,17 +23,17 @@ use tracing::{info, warn};
 const FORCED_FILE: &str = "FORCED";
 const FORCING_PREFIX: &str = "FORCING-";
 
-/// The operator's request for a new cluster. The default requests none.
+/// The options for forcing a new cluster. Disabled by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ForceNewCluster {
-    /// `--force-new-cluster`: acts unless it was set at the previous start too.
+    /// `--force-new-cluster`. Ignored if it was also set at the previous start.
     pub is_set: bool,
-    /// `--force-new-cluster-from`: acts only on that member of that cluster, and so only once.
+    /// `--force-new-cluster-from`. Applies only to the given member and cluster ID, and therefore only once.
     pub from: Option<Survivor>,
 }
 
-/// A member of a certain cluster, written as `NAME@CLUSTER` with the cluster id in hexadecimal.
+/// The member to recover from, written as `NAME@CLUSTER` with the cluster ID in hexadecimal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survivor {
     pub(crate) name: String,
@@ -195,7 +195,7 @@ fn forcing_file(cluster: ClusterId) -> String {
     format!("{FORCING_PREFIX}{cluster}")
 }
 
-/// Makes sure that an empty file exists, durably.
+/// Durably creates an empty file if it does not exist.
 fn create(disk: &dyn Disk, name: &str) -> Result<(), DiskError> {
     disk.open(name).or_else(|_| disk.create(name))?.sync_all()?;
     disk.sync_dir("")

@@ -9,8 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tracing::debug;
 
-/// Maximum number of pipes queued until the member starts: two per lane and peer. Further pipes are closed and
-/// redialed.
+/// Maximum number of pipes queued during startup: two per lane and peer. Further pipes are closed and redialed.
 const WAITING_MAX: usize = 64;
 
 /// Dispatches inbound peer pipes. Clones share the same member.
@@ -22,7 +21,7 @@ pub struct PeerAcceptor {
 }
 
 enum State {
-    /// The member is starting. Its peers may be voting already, so their pipes are kept.
+    /// The member is starting. Its peers may be voting already, so their pipes are queued.
     Starting(Vec<(Lane, MemberId, Pipe)>),
     Running(Member),
     Stopped,

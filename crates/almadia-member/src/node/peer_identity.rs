@@ -72,12 +72,12 @@ impl PeerIdentity {
         &self.name
     }
 
-    /// The member's id.
+    /// Returns the member ID.
     pub fn member(&self) -> MemberId {
         MemberId(self.member.load(Ordering::Relaxed))
     }
 
-    /// The member's cluster; 0 while it has none.
+    /// Returns the cluster ID, or 0 if the member has not joined a cluster.
     pub fn cluster(&self) -> ClusterId {
         ClusterId(self.cluster.load(Ordering::Relaxed))
     }

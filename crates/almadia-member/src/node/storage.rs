@@ -20,7 +20,7 @@ pub trait StorageDriver: Send + Sync {
     /// Returns the WAL options. `life` generates the numbers that distinguish a reused segment's data from stale data.
     fn log_options(&mut self, life: Box<dyn FnMut() -> u64 + Send>) -> almadia_wal::Options;
 
-    /// How the store writes and checks its files.
+    /// Returns the options for writing and verifying store files.
     fn store_options(&self) -> almadia_store::disk::Options {
         almadia_store::disk::Options::deterministic()
     }
@@ -30,7 +30,7 @@ pub trait StorageDriver: Send + Sync {
         None
     }
 
-    /// The growth of the log between two checkpoints, if not the default. The retention of the log is in proportion to it.
+    /// Overrides the checkpoint interval, in log bytes. Log retention scales with this value.
     fn checkpoint_bytes(&self) -> Option<u64> {
         None
     }
@@ -107,9 +107,9 @@ pub(super) fn open(
     Ok((wal, store, keeper))
 }
 
-/// A member that lost its log but not its store would vote without the entries it had acknowledged, under the id that
-/// acknowledged them. The log's first segment is durable before the first manifest is written, so a manifest without a
-/// segment means that the log was taken away.
+/// Fails if the store exists but the WAL is missing, because the member would vote under its old ID without the entries
+/// that it acknowledged. The first WAL segment is durable before the first manifest is written, so a manifest without a
+/// segment means that the WAL was deleted.
 fn refuse_without_log(disk: &dyn Disk) -> Result<(), NodeError> {
     let root = disk.list("")?;
     let manifest = root.into_iter().find(|name| name.starts_with("MANIFEST-"));
@@ -121,8 +121,8 @@ fn refuse_without_log(disk: &dyn Disk) -> Result<(), NodeError> {
     }
 }
 
-/// The store falls back to an older checkpoint when the newest is corrupt. The log may have been purged beyond that one: after a
-/// restore or a snapshot, or when a crash lost log entries that the newest checkpoint contains.
+/// Fails if a corrupt checkpoint forced a fallback to an older one, and the log is purged beyond it. This can happen
+/// after a restore, a snapshot, or a crash that lost log entries covered by the newest checkpoint.
 fn refuse_gap(keeper: &DiskStore, purged: Option<LogId>) -> Result<(), StorageError> {
     let (applied, _) = keeper.checkpointed();
     let Some(purged) = purged.filter(|purged| purged.index > applied) else {
@@ -199,8 +199,7 @@ mod tests {
         assert!(!has_segment(&disk).unwrap(), "a refused start makes no new log");
     }
 
-    /// The log lacks entries that the previous checkpoint needs after a restore, and after a crash that lost log entries
-    /// which the newest checkpoint contains.
+    /// After a restore, or a crash that lost checkpointed entries, the log does not reach the previous checkpoint.
     #[test]
     fn checkpoint_fallback_requires_contiguous_log() {
         use almadia_command::{LogIndex, Term};

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// Timeout of a status request, so that a dead member does not delay the others.
 const ANSWER_MAX: Duration = Duration::from_millis(400);
 
-/// Entries requested from the end of each log.
+/// Number of log tail entries requested from each member.
 const TAIL_ENTRIES: u32 = 40;
 
 /// A member's status in one round.
@@ -51,7 +51,7 @@ struct Line {
 }
 
 impl Member {
-    /// Begins to monitor all members.
+    /// Creates a monitor for all members.
     pub fn cluster_monitor(&self) -> ClusterMonitor {
         ClusterMonitor {
             member: self.clone(),

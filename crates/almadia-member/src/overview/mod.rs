@@ -29,7 +29,7 @@ pub type ProcessStatsSource = Box<dyn Fn() -> String + Send + Sync>;
 /// The state needed to build status reports and to poll peers.
 pub(crate) struct OverviewState {
     event_log: EventLog,
-    /// The peers from which this member was isolated on purpose, as last reported.
+    /// The last reported set of peers from which this member is deliberately isolated.
     isolation: Mutex<Isolation>,
     network: Arc<dyn PeerNetwork>,
     /// The random incarnation number of this process.

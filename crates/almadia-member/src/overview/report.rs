@@ -36,7 +36,7 @@ pub struct Report {
     /// The current term.
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// 0 learner, 1 follower, 2 candidate, 3 leader.
+    /// The Raft role: 0 learner, 1 follower, 2 candidate, 3 leader.
     #[prost(uint32, tag = "3")]
     pub role: u32,
     /// The leader's member ID, or 0 if it is unknown.
@@ -57,7 +57,7 @@ pub struct Report {
     /// The number of keys.
     #[prost(uint64, tag = "9")]
     pub keys: u64,
-    /// Size of the data that can still be read.
+    /// The size of the readable data, including uncompacted history.
     #[prost(uint64, tag = "10")]
     pub live_bytes: u64,
     /// The size of the segment files.
@@ -81,13 +81,13 @@ pub struct Report {
     /// The number of leases.
     #[prost(uint64, tag = "17")]
     pub leases: u64,
-    /// The terms of its log's last entries, oldest first; the newest one is at `last`.
+    /// The terms of the last log entries, oldest first, ending at index `last`.
     #[prost(uint64, repeated, tag = "20")]
     pub tail_terms: Vec<u64>,
     /// The replication progress of the followers. Set only on the leader.
     #[prost(message, repeated, tag = "21")]
     pub followers: Vec<FollowerProgress>,
-    /// Events that the receiver does not know yet, oldest first.
+    /// The events that the requester has not seen yet, oldest first.
     #[prost(message, repeated, tag = "22")]
     pub events: Vec<ReportedEvent>,
     /// The peers from which the member is deliberately isolated, in both directions.
@@ -105,7 +105,7 @@ pub struct Report {
     pub figures: String,
 }
 
-/// Another member's progress, as its leader knows it.
+/// A follower's replication progress, as seen by the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct FollowerProgress {
     /// The follower's member ID.
@@ -125,7 +125,7 @@ pub struct ReportedEvent {
     /// The event's sequence number since the member started.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// The event's age, so that clocks need not agree.
+    /// The event's age. A relative time does not require synchronized clocks.
     #[prost(uint64, tag = "2")]
     pub age_ms: u64,
     /// An [`EventKind`].
@@ -149,7 +149,7 @@ pub struct ReportedEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum EventKind {
-    /// An event of a newer release.
+    /// An event kind that this release does not recognize.
     Unknown = 0,
     /// The process started.
     Started = 1,
@@ -242,7 +242,7 @@ impl Member {
         }
     }
 
-    /// The peers from which this member is isolated on purpose: an empty list for all, `None` without isolation.
+    /// Returns the peers from which this member is deliberately isolated (empty means all), or `None` if it is not.
     fn cut_from(&self) -> Option<Vec<u64>> {
         let isolation = &self.inner.overview.isolation;
         match &*isolation.lock().expect("no task panics while it is held") {

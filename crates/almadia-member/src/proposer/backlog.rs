@@ -1,7 +1,7 @@
-//! Holds the commands that wait for a batch, and selects the next batch.
+//! Holds queued commands, and selects the next batch.
 //!
-//! While everything that waits fits into one batch, order does not matter and the backlog is a plain list. Only an
-//! overload moves the commands into the [`FairQueue`]. It has no clock, lock or task.
+//! While all queued commands fit into one batch, order does not matter and the backlog is a plain list. Under overload,
+//! the commands move into the [`FairQueue`]. The backlog uses no clock, lock or task.
 
 use super::window::Capacity;
 use crate::fair_queue::{ClientId, FairQueue};
@@ -9,11 +9,11 @@ use almadia_command::Priority;
 use almadia_store::{MemoryPlan, MemoryShare, PagingBudget};
 use std::sync::Arc;
 
-/// Maximum number of queued commands (etcd's bound). Beyond it, the heaviest client's newest command is rejected.
+/// Maximum number of queued commands, as in etcd. On overflow, the client with the largest backlog loses its newest.
 pub const QUEUE_MAX: usize = 5000;
 
-/// The weight of a full queue. A command weighs its fraction of the bytes that may be queued, and at least `WEIGHT_MIN`,
-/// so that one limit enforces both bounds.
+/// The total weight of a full queue. A command's weight is proportional to its share of the byte limit, but at least
+/// `WEIGHT_MIN`, so that this value bounds both bytes and command count.
 const WEIGHT_MAX: u64 = 1 << 28;
 const WEIGHT_MIN: u64 = WEIGHT_MAX / QUEUE_MAX as u64;
 
@@ -27,16 +27,15 @@ const LIST_BYTES_MAX: u64 = 4 * 1024 * 1024;
 const READY_BYTES: u64 = 128 * 1024;
 const READY_COUNT: usize = 128;
 
-/// Added to a command's size in the fair queue, for the work that any command causes.
+/// Fixed per-command overhead, added to a command's cost in the fair queue.
 const COMMAND_OVERHEAD_BYTES: u64 = 256;
 
-/// Visiting a key takes about as long as replicating this many bytes.
+/// The cost of visiting one key, as the number of bytes that can be replicated in the same time.
 const VISITED_KEY_BYTES: u64 = 16;
 
 /// A command that visits more keys than this is costly: applying it can take milliseconds.
 const CHEAP_KEYS_MAX: u64 = 2048;
 
-/// A queued command.
 #[derive(Debug)]
 pub(super) struct Queued<T> {
     pub(super) priority: Priority,
@@ -92,7 +91,7 @@ impl<T> Backlog<T> {
         self.list_bytes + self.fair.cost()
     }
 
-    /// Counts the oldest commands that satisfy `is_old`. Under overload the order is lost, and all commands count.
+    /// Counts the leading commands that match `is_old`. Counts all under overload, when arrival order is unknown.
     pub(super) fn count_while(&self, is_old: impl Fn(&T) -> bool) -> usize {
         self.fair.len()
             + self
@@ -112,7 +111,7 @@ impl<T> Backlog<T> {
         self.len() >= self.awaited_count || self.bytes() >= READY_BYTES
     }
 
-    /// Whether a command has followed that of another user since the last call.
+    /// Returns true if consecutive commands came from different users since the last call.
     pub(super) fn take_user_change(&mut self) -> bool {
         std::mem::take(&mut self.has_changed_user)
     }
@@ -133,8 +132,8 @@ impl<T> Backlog<T> {
         std::iter::from_fn(shed).collect()
     }
 
-    /// Moves the next commands into the empty `batch`, as far as `capacity` admits them. A command that will not be
-    /// proposed, because it `is_void`, takes no capacity from the others.
+    /// Moves commands into the empty `batch`, up to `capacity`. Commands that match `is_void` will not be proposed, and
+    /// use no capacity.
     pub(super) fn take(
         &mut self,
         capacity: &mut Capacity,

@@ -1,7 +1,7 @@
-//! Detects clients that write in a loop, which alone gain from a batch delay.
+//! Detects closed-loop clients, the only workload that benefits from a batch delay.
 //!
-//! Once a batch has waited for all of them, nothing arrives until it is applied. Independent clients keep arriving, and
-//! a wait only delays them. The proposer therefore tries a wait now and then, and continues while it succeeds.
+//! Once a batch includes all closed-loop clients, no commands arrive until it is applied. Open-loop clients keep
+//! sending, so a delay only adds latency. The proposer periodically tries a delay, and keeps it while it helps.
 
 use std::ops::Range;
 use tokio::time::Instant;
@@ -9,10 +9,10 @@ use tokio::time::Instant;
 /// Maximum number of batches sent without a delay after unsuccessful waits.
 const BACKOFF_BATCHES_MAX: u32 = 128;
 
-/// Decides whether a batch waits for the writers of the previous one. It reads no clock.
+/// Decides whether to delay a batch for the clients of the previous batch. The caller supplies the time.
 #[derive(Debug, Default)]
 pub(super) struct ClosedLoopDetector {
-    /// Doubles after a failure. A success only lowers it, because it may be a coincidence.
+    /// The backoff, in batches. Doubles after a failure. A success may be a coincidence, so it only reduces the value.
     backoff_batches: u32,
     batches_until_wait: u32,
     waited_since: Option<Instant>,
@@ -23,7 +23,7 @@ impl ClosedLoopDetector {
         self.batches_until_wait == 0
     }
 
-    /// Records that the next batch waits.
+    /// Records that the next batch is being delayed.
     pub(super) fn record_wait(&mut self, since: Instant) {
         self.waited_since = Some(since);
     }

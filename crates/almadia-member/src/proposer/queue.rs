@@ -54,7 +54,7 @@ impl Inbox {
 #[derive(Debug)]
 pub(crate) enum ProposalFailure {
     Error(ProposeError),
-    /// A prefix has exceeded its rate; the command was not applied.
+    /// A prefix has exceeded its rate limit; the command was not applied.
     RateLimit,
 }
 
@@ -68,7 +68,7 @@ impl From<ProposeError> for ProposalFailure {
 #[derive(Clone)]
 pub struct ProposalQueue {
     pub(super) inbox: Arc<Inbox>,
-    /// Wakes the proposer, which ends when the last clone is dropped.
+    /// Wakes the proposer, which exits when the last clone is dropped.
     pub(super) wake: mpsc::Sender<()>,
     pub(super) timeout: Duration,
     pub(super) waiters: Arc<ProposalWaiters>,
@@ -80,7 +80,7 @@ impl ProposalQueue {
         self.inbox.backlog().len()
     }
 
-    /// The number of commands that were sent to the log and have no outcome yet.
+    /// Returns the number of proposed commands that are waiting for an outcome.
     pub fn undecided(&self) -> usize {
         self.waiters.undecided()
     }
@@ -90,7 +90,7 @@ impl ProposalQueue {
         self.inbox.window_bytes.get()
     }
 
-    /// The metrics of commands, shared with reads.
+    /// Returns the metrics of commands and reads.
     pub fn metrics(&self) -> &RequestMetrics {
         &self.waiters.metrics
     }
@@ -100,7 +100,7 @@ impl ProposalQueue {
         &self.inbox.admission
     }
 
-    /// Proposes a client's command, which is rejected if the queue overflows and its client is the heaviest.
+    /// Proposes a client's command. It is rejected if the queue overflows and this client has the largest backlog.
     pub(crate) async fn try_propose(
         &self,
         bytes: &Bytes,
@@ -145,7 +145,7 @@ impl ProposalQueue {
         outcome
     }
 
-    /// Proposes one of the cluster's own commands, which share the queue with the clients as one more user.
+    /// Proposes an internal command. Fair queueing treats internal commands as a separate user.
     ///
     /// # Errors
     /// [`ProposeError`].
@@ -204,8 +204,8 @@ impl ProposalQueue {
     }
 }
 
-/// The result of one attempt; `None` if the command was dropped in the queue. A command with a ticket gets a result in
-/// any case, even when the [`ProposalWaiters`] are dropped.
+/// Waits for the result of one attempt. Returns `None` if the command was dropped while queued. A command with a ticket
+/// always gets a result, even if the [`ProposalWaiters`] are dropped.
 async fn await_result(rx: oneshot::Receiver<ProposalResult>) -> Option<ProposalResult> {
     if planted(Bug::RetryUnknown) {
         let result = tokio::time::timeout(Duration::from_millis(200), rx).await;

@@ -1,11 +1,11 @@
 //! Bounds the bytes that a member has proposed and not yet applied.
 //!
-//! The forward lane, the log and the disk are first-in, first-out, so a write waits for all bytes in flight. The excess
-//! must therefore wait in the fair queue. The window follows the latency, as in TCP Vegas: it grows until a batch takes
-//! twice as long as on an idle cluster, so slow disks and long round trips get a large one. It reads no clock.
+//! The forward lane, the log and the disk are FIFO, so a write waits for all bytes in flight. Excess writes must
+//! therefore wait in the fair queue. As in TCP Vegas, the window grows until batch latency is twice the idle latency,
+//! so slow disks and long round trips get a large window. The caller supplies the time.
 //!
-//! Applying is first-in, first-out too. While several users write, costly commands are therefore in flight one at a time,
-//! and each is followed by a pause as long as it took.
+//! Entries are also applied in FIFO order. While several users are writing, costly commands are therefore sent one at a
+//! time, each followed by a pause equal to its duration.
 
 use almadia_command::Ticket;
 use std::collections::VecDeque;
@@ -20,51 +20,51 @@ const BYTES_MIN: u64 = 512 * 1024;
 /// The maximum window size, equal to the log's limit on unsynced bytes.
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// A lone user may have this fraction of its backlog in flight, which costs others the same fraction of its own latency.
+/// A single user may have 1/N of its backlog in flight, which delays other users by 1/N of that user's latency.
 const BACKLOG_SHARE: u64 = 64;
 
-/// The window always allows this throughput, so that it opens at once when the disks become slow.
+/// Minimum throughput that the window allows, so that it grows immediately when disks slow down.
 const BYTES_PER_MS_MIN: u64 = 4 * 1024;
 
-/// Commands up to this size are not counted while there is a single user, because large batches make puts cheap.
+/// With a single user, commands up to this size bypass the window, because large batches make puts cheap.
 const SMALL_BYTES_MAX: u64 = 2 * 1024;
 
-/// Commands of sparse flows up to this size never count.
+/// Commands of sparse flows up to this size always bypass the window.
 const SPARSE_BYTES_MAX: u64 = 4 * 1024;
 
-/// The processing of any command takes about as long as that of this many bytes.
+/// Minimum size charged per command, which approximates its fixed processing cost.
 const COMMAND_BYTES_MIN: u64 = 1024;
 
-/// Added to the target latency, for scheduling noise.
+/// Slack added to the target latency to absorb scheduling noise.
 const LATENCY_SLACK: Duration = Duration::from_millis(2);
 
-/// The idle latency is measured again in each period of the cluster clock, so all members drain their windows together.
+/// Interval between idle latency probes, aligned to the cluster clock so that all members drain their windows together.
 const PROBE_PERIOD_MS: u64 = 1000;
 
-/// The idle latency is the lowest of this many periods, so that one stall does not open the window.
+/// The idle latency is the minimum over this many periods, so that a single stall does not inflate the window.
 const IDLE_PERIODS: u64 = 5;
 
-/// A probe costs two rounds, so probes are at least this many rounds apart, and are skipped if rounds are too slow.
+/// Minimum number of rounds between probes, each of which costs two rounds. Probes are skipped if rounds are too slow.
 const PROBE_ROUNDS_MIN: u32 = 16;
 const PROBE_LATENCY_MAX: Duration = Duration::from_millis(500);
 
-/// The longest pause after a costly command, whose time may include an election.
+/// Maximum pause after a costly command, whose measured duration may include an election.
 const COSTLY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The batches in flight, and the limit on their bytes.
 #[derive(Debug, Default)]
 pub(super) struct SendWindow {
     flights: Vec<InFlightBatch>,
-    /// The size that the latency allows.
+    /// The window size derived from the measured latency.
     bytes: u64,
-    /// Latencies of batches that met little load, with their periods. Both ascend, so the first is the idle latency.
+    /// (period, latency) samples taken under low load, ascending in both. The first holds the idle latency.
     idle_samples: VecDeque<(u64, Duration)>,
     last_latency: Duration,
-    /// Counted bytes in flight after the last batch.
+    /// The bytes charged to the window after the last batch was sent.
     load_bytes: u64,
     period: u64,
     rounds: u32,
-    /// The window is closed until one command has been in flight alone.
+    /// Whether the window is closed in order to measure the idle latency with a single command.
     is_probing: bool,
     /// The end of the pause after a costly command.
     costly_pause_end: Option<Instant>,
@@ -74,7 +74,7 @@ pub(super) struct SendWindow {
 struct InFlightBatch {
     tickets: RangeInclusive<Ticket>,
     bytes: u64,
-    /// Only one batch is timed in each round.
+    /// The latency measurement, which is taken for only one batch per round.
     timing: Option<Timing>,
     /// When the batch was sent, if it has a costly command.
     costly_since: Option<Instant>,
@@ -93,9 +93,9 @@ pub(super) struct Capacity {
     window: u64,
     used: u64,
     is_shared: bool,
-    /// A costly command is in flight, or the pause after one lasts.
+    /// Whether a costly command is in flight, or the pause after one has not ended.
     is_costly_blocked: bool,
-    /// The batch has a costly command.
+    /// Whether the batch contains a costly command.
     has_costly: bool,
 }
 
@@ -104,14 +104,14 @@ impl Capacity {
         !self.is_shared || !(self.is_costly_blocked || self.has_costly)
     }
 
-    /// Like [`Capacity::admit`], for a costly command whose turn it is.
+    /// Like [`Capacity::admit`], for a costly command that is allowed to be sent now.
     pub(super) fn admit_costly(&mut self, bytes: u64, is_sparse: bool) -> bool {
         let is_admitted = self.admit(bytes, is_sparse);
         self.has_costly |= is_admitted;
         is_admitted
     }
 
-    /// Whether a command may join the batch; if so, it is counted.
+    /// Charges a command to the window and returns true, or returns false if it does not fit.
     pub(super) fn admit(&mut self, bytes: u64, is_sparse: bool) -> bool {
         if bytes <= SMALL_BYTES_MAX && !self.is_shared || bytes <= SPARSE_BYTES_MAX && is_sparse {
             return true;
@@ -138,7 +138,7 @@ impl SendWindow {
         !self.flights.is_empty()
     }
 
-    /// The capacity for a batch at this time of the cluster clock. `is_shared` says that several users write.
+    /// Returns the next batch's capacity at cluster time `time_ms`. `is_shared` is true if several users are writing.
     pub(super) fn capacity(&mut self, time_ms: u64, backlog_bytes: u64, is_shared: bool) -> Capacity {
         let period = time_ms / PROBE_PERIOD_MS;
         if std::mem::replace(&mut self.period, period) != period {
@@ -160,7 +160,7 @@ impl SendWindow {
         }
     }
 
-    /// Records a batch, with the capacity that is left after it.
+    /// Records a sent batch and the remaining capacity.
     pub(super) fn sent(&mut self, tickets: RangeInclusive<Ticket>, capacity: Capacity, now: Instant) {
         let before = self.in_flight_bytes();
         let is_probe = self.is_probing && before == 0;
@@ -256,7 +256,7 @@ mod tests {
 
     const KIB: u64 = 1024;
 
-    /// A cluster whose batches take a fixed time plus the time for their bytes.
+    /// A simulated cluster whose batch latency is a fixed delay plus a per-byte cost.
     struct Cluster {
         window: SendWindow,
         started_at: Instant,

@@ -1,6 +1,6 @@
-//! Holds the reads that wait for a confirmation, in the order of their arrival.
+//! Queues the reads awaiting confirmation in arrival order.
 //!
-//! All reads have the same timeout, so their deadlines ascend and one timer serves them all.
+//! All reads have the same timeout, so their deadlines are sorted and a single timer is enough.
 
 use crate::member::ReadError;
 use std::collections::VecDeque;
@@ -14,7 +14,7 @@ const READS_MAX: usize = 64 * 1024;
 
 type ReadResult = Result<(), ReadError>;
 
-/// Separates the reads that had arrived at some moment from later ones.
+/// A position in the read queue, which covers all reads that arrived before it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Watermark(u64);
 
@@ -60,7 +60,7 @@ impl PendingReads {
         Ok((rx, queue.arrived == 1))
     }
 
-    /// Returns the reads that a round which begins now confirms, and how many of them are new.
+    /// Starts a round. Returns the watermark of the reads that it covers, and the number of new reads.
     pub(super) fn begin_round(&self) -> (Watermark, usize) {
         let mut queue = self.queue();
         (
@@ -69,7 +69,7 @@ impl PendingReads {
         )
     }
 
-    /// Whether a caller still waits for one of these reads.
+    /// Returns true if a caller is still waiting for a read before the watermark.
     pub(super) fn is_awaited(&self, reads: Watermark) -> bool {
         let queue = self.queue();
         queue
@@ -91,7 +91,7 @@ impl PendingReads {
         }
     }
 
-    /// Fails reads at their deadlines. It never returns.
+    /// Fails each read when its deadline passes. Never returns.
     pub(super) async fn expire(&self) {
         loop {
             let now = Instant::now();
@@ -113,7 +113,7 @@ impl PendingReads {
         }
     }
 
-    /// Fails all reads, now and later.
+    /// Fails all pending and future reads.
     pub(super) fn close(&self) {
         self.queue().is_closed = true;
         self.complete(self.begin_round().0, Err(ReadError::Stopped));

@@ -15,8 +15,7 @@ use tokio::time::sleep;
 const SECOND: Duration = Duration::from_secs(1);
 const KEYS: u64 = 300;
 
-/// Returns a cluster with [`KEYS`] keys, its leader, a follower, and the leader's apply time for an entry that visits
-/// all keys.
+/// Returns a cluster with [`KEYS`] keys, its leader, a follower, and the leader's apply time for a full key scan.
 async fn start() -> (TestCluster, Member, Member, SyncTime) {
     let (world, mut times) = (TestCluster::new(3), BTreeMap::<MemberId, SyncTime>::new());
     for id in world.ids() {

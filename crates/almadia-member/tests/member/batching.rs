@@ -1,4 +1,4 @@
-//! Tests that concurrent writes share rounds of replication, and how long they wait for that.
+//! Tests the batching of concurrent writes and the latency that it adds.
 
 use almadia_consensus::Lane;
 use almadia_member::Member;
@@ -26,7 +26,7 @@ async fn write(member: &Member) -> Duration {
     started_at.elapsed()
 }
 
-/// The appends with entries that each follower has received.
+/// Returns the number of non-empty append requests per follower.
 fn rounds(world: &TestCluster) -> usize {
     let frames = world.recorded_frames().into_iter();
     frames
@@ -61,7 +61,7 @@ async fn independent_clients_do_not_wait_for_each_other() {
     );
 }
 
-/// The batch leaves as soon as the last client has returned, not when the delay is over.
+/// The batch is sent as soon as the last client's write arrives, without waiting for the full delay.
 #[tokio::test(start_paused = true)]
 async fn closed_loop_clients_match_single_client_latency() {
     const WRITES_EACH: usize = 50;

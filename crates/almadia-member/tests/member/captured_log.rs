@@ -7,7 +7,8 @@ thread_local! {
     static LOG: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// The log of this test's thread. The subscriber is global: with one per thread, another test could disable a message for all.
+/// The log output of the test's thread. Uses a global subscriber, because with per-thread subscribers another test
+/// could disable a message for all threads.
 pub struct CapturedLog;
 
 impl std::io::Write for CapturedLog {
@@ -21,7 +22,7 @@ impl std::io::Write for CapturedLog {
 }
 
 impl CapturedLog {
-    /// Discards what this thread has logged so far.
+    /// Starts capturing, and discards this thread's earlier output.
     pub fn start() -> Self {
         static INSTALL: Once = Once::new();
         INSTALL.call_once(|| {

@@ -1,4 +1,4 @@
-//! Tests snapshot transfers over a link that breaks and onto a nearly full volume.
+//! Tests snapshot transfers with link failures and nearly full volumes.
 
 use almadia_command::{Compact, Kind, MemberId, Put};
 use almadia_consensus::Lane;
@@ -16,7 +16,7 @@ pub fn noise(seed: u64) -> Vec<u8> {
     TestRng::new(seed).bytes(VALUE_BYTES as usize)
 }
 
-/// The leader, and an isolated follower that has missed one large put to each of `keys`. The log no longer has them.
+/// Returns the leader and an isolated follower that missed a large put to each of `keys`. The entries are purged.
 async fn left_behind(keys: impl Iterator<Item = u64>) -> (TestCluster, Member, MemberId) {
     let world = TestCluster::new(3);
     world.start_all().await;
@@ -71,7 +71,7 @@ async fn snapshot_transfer_resumes_after_receiver_crash() {
     assert!(sent < BYTES / 4 * 5, "{sent} bytes were sent for {BYTES}");
 }
 
-/// A third of the files is dead after the compaction: too little for the garbage collection.
+/// After the compaction, a third of the file data is garbage, which is below the garbage collection threshold.
 #[tokio::test(start_paused = true)]
 async fn oversized_snapshot_is_deferred_until_compaction() {
     let (world, leader, follower) = left_behind((0..8).chain(0..16)).await;

@@ -165,8 +165,7 @@ async fn isolated_leader_serves_no_stale_data() {
     );
 }
 
-/// A follower that restarts within a term may use lower tickets than before. Its writes must not be dropped as
-/// duplicates.
+/// A follower that restarts within a term may use lower tickets. Its writes must not be dropped as duplicates.
 #[tokio::test(start_paused = true)]
 async fn follower_can_write_after_restart_within_term() {
     let world = TestCluster::new(3);
@@ -187,7 +186,7 @@ async fn follower_can_write_after_restart_within_term() {
     assert_eq!(world.member(leader).term(), term, "no election had to help");
 }
 
-/// A follower that missed more than the leader kept gets a snapshot.
+/// A follower that needs purged entries receives a snapshot.
 #[tokio::test(start_paused = true)]
 async fn lagging_follower_receives_snapshot() {
     let world = TestCluster::new(3);

@@ -1,4 +1,4 @@
-//! Tests the times and authors that whole clusters record, with wrong clocks.
+//! Tests the recorded timestamps and authors in clusters with skewed clocks.
 
 use crate::captured_log::CapturedLog;
 use almadia_command::{Author, Cause, Kind, LeaseGrant, MemberId, Put};
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A cluster in which each wall clock has an error that the test sets.
+/// A cluster with a configurable wall clock offset for each member.
 struct Cluster {
     world: TestCluster,
     origin: Instant,
@@ -46,7 +46,7 @@ impl Cluster {
         self.errors_ms[position].store(error_ms, Ordering::Relaxed);
     }
 
-    /// Writes through a member, and checks that the revision has a true time between the request and its response.
+    /// Writes through a member, and checks that the timestamp is between the real request and response times.
     async fn write_on_time(&self, id: MemberId) {
         let before = true_time_ms(self.origin);
         let time_ms = write(&self.world.member(id)).await;
@@ -55,7 +55,7 @@ impl Cluster {
     }
 }
 
-/// Returns the time of the new revision.
+/// Writes a key and returns the timestamp of the new revision.
 async fn write(member: &Member) -> i64 {
     member.propose(put("k", "v")).await.unwrap();
     let view = member.view();

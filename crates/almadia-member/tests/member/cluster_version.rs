@@ -1,4 +1,4 @@
-//! Tests when the cluster version is raised, and what it means for earlier releases.
+//! Tests cluster version upgrades and their effect on older releases.
 
 use almadia_command::{ClusterVersion, DowngradeChange, Kind, MemberId};
 use almadia_consensus::Lane;
@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 const A_WHILE: Duration = Duration::from_secs(5);
 
-/// Lets time pass, and returns the version and the leader's reason for not raising it.
+/// Waits for the cluster to settle, and returns its version and the reason that blocks an upgrade.
 async fn settled(world: &TestCluster) -> (u32, String) {
     sleep(A_WHILE).await;
     let status = world.member(world.leader().await).cluster_version_status();
@@ -22,7 +22,7 @@ async fn restart(world: &TestCluster, id: MemberId) -> Member {
     world.start(id).await
 }
 
-/// Three members, of which the returned one holds the version back.
+/// Starts a three-member cluster, and returns it with the member that blocks the version upgrade.
 async fn held_back() -> (TestCluster, MemberId) {
     let world = TestCluster::new(3);
     let holder = world.ids()[1];
@@ -133,7 +133,7 @@ async fn handshake_rejects_older_release_after_upgrade() {
     assert_eq!(check(&ours, &Hello { lane, ..earlier }), Ok(()));
 }
 
-/// A member is either part of the decision, and then prevents it because it has not started, or is added after the new version.
+/// A new member is either added after the upgrade, or blocks the upgrade because it has not started.
 #[tokio::test(start_paused = true)]
 async fn concurrent_member_add_never_precedes_upgrade_in_log() {
     let mut versions = Vec::new();

@@ -1,4 +1,4 @@
-//! Tests consensus behaviour that responses do not reveal: pre-votes, shared rounds and message sizes.
+//! Tests internal consensus behaviour: pre-votes, read batching and message sizes.
 
 use almadia_command::{Kind, LeaseGrant, MemberId};
 use almadia_consensus::Lane;
@@ -6,10 +6,10 @@ use almadia_member::Settings;
 use almadia_test_cluster::{TestCluster, drop_log, get, put};
 use std::time::Duration;
 
-/// Bytes of entries in one message to a follower, as in the log's storage.
+/// Maximum bytes of entries per append message. Matches the limit in the log storage.
 const APPEND_BYTES_MAX: usize = 1024 * 1024;
 
-/// Concurrent reads.
+/// Number of concurrent reads.
 const READS: usize = 1000;
 
 fn follower_of(world: &TestCluster, leader: MemberId) -> MemberId {
@@ -17,8 +17,7 @@ fn follower_of(world: &TestCluster, leader: MemberId) -> MemberId {
     ids.find(|id| *id != leader).expect("there are three")
 }
 
-/// With pre-vote, an isolated follower does not increase its term, so the leader keeps its term when the follower
-/// returns.
+/// With pre-vote, an isolated follower does not increase its term, so it causes no election when it reconnects.
 #[tokio::test(start_paused = true)]
 async fn rejoining_member_does_not_disrupt_leader() {
     let world = TestCluster::new(3);
@@ -74,7 +73,7 @@ async fn stopped_leader_is_replaced_before_election_timeout() {
     }
 }
 
-/// Waiting reads share one confirmation: a thousand at once cost the frames of a few, on the leader and on a follower.
+/// A thousand concurrent reads need only a few confirmation rounds, on both the leader and a follower.
 #[tokio::test(start_paused = true)]
 async fn concurrent_reads_share_confirmation_rounds() {
     let world = TestCluster::new(3);
@@ -120,7 +119,7 @@ fn frame_is(frame: &almadia_test_cluster::RecordedFrame, lane: Lane, from: Membe
     (frame.lane, frame.from) == (lane, from)
 }
 
-/// Appends are limited by bytes: a follower that missed many large entries gets them in messages of at most the bound plus one entry.
+/// A lagging follower receives large entries in messages that exceed the size limit by at most one entry.
 #[tokio::test(start_paused = true)]
 async fn catch_up_appends_are_limited_by_size() {
     let world = TestCluster::new(3);
@@ -177,8 +176,8 @@ async fn catch_up_appends_are_limited_by_size() {
     );
 }
 
-/// The log that follows a snapshot stays until its receiver has caught up, however long the transfer takes and however much is written and
-/// purged meanwhile: else one snapshot would follow the other for ever.
+/// The entries after a snapshot are retained until the receiver has caught up, despite a slow transfer and concurrent
+/// writes and purges. Otherwise, the follower would need new snapshots indefinitely.
 #[tokio::test(start_paused = true)]
 async fn slow_snapshot_is_sent_once() {
     let world = TestCluster::new(3);
@@ -224,7 +223,7 @@ async fn slow_snapshot_is_sent_once() {
 
 /// The snapshot header contains all leases, and is chunked so that any number of them fits into frames.
 #[tokio::test(start_paused = true)]
-async fn snapshot_with_many_leases_fits_its_frames() {
+async fn snapshot_with_many_leases_respects_frame_size_limit() {
     const LEASES: i64 = 40_000;
     let world = TestCluster::new(3);
     world.start_all().await;

@@ -18,7 +18,7 @@ fn compact(revision: i64) -> Command {
     .into()
 }
 
-/// Changes the state on a member's disk, with correct checksums: as if it had once applied another command than the others.
+/// Modifies a member's on-disk state while keeping checksums valid, to simulate a divergent apply.
 fn tamper(world: &TestCluster, id: MemberId) {
     let disk = Arc::new(world.disk(id).clone());
     let (mut keeper, mut store) = DiskStore::open(disk, Options::deterministic()).unwrap();
@@ -35,7 +35,7 @@ async fn write(world: &TestCluster, id: MemberId, from: u32, to: u32) {
     }
 }
 
-/// Stops `victim` beyond its checkpoint, changes its state there and starts it again.
+/// Crashes `victim` with entries after its checkpoint, tampers with the checkpointed state, and restarts it.
 async fn make_differ(world: &TestCluster, victim: MemberId, writer: MemberId) {
     write(world, writer, 0, 10).await;
     world.member(victim).read_barrier().await.unwrap();
@@ -132,7 +132,7 @@ async fn quarantined_member_rejects_client_requests() {
     assert!(member.is_fenced());
 }
 
-/// Loads a disk as a member would: its log, and the last index in its store.
+/// Recovers a disk as at startup, and returns its log and the store's applied index.
 fn held(disk: MemDisk) -> (RecoveredLog, LogIndex) {
     let disk = Arc::new(disk);
     let options = almadia_wal::Options::new(Box::new(|| 1), Box::new(|_| {}));
@@ -141,9 +141,9 @@ fn held(disk: MemDisk) -> (RecoveredLog, LogIndex) {
     (log, store.views().load().applied().0)
 }
 
-/// A member that is repaired keeps its log and vote: without them it could vote twice in a term, or for a candidate that lacks acknowledged
-/// entries. Only entries that the received state covers leave the log, and only once that state is safe: after a power loss at any moment,
-/// both together reach as far as before.
+/// A repaired member keeps its log and vote. Otherwise, it could vote twice in a term, or for a candidate that lacks
+/// acknowledged entries. Entries are purged only once a durable snapshot covers them, so the store and log together
+/// lose no entries after a power loss at any point.
 #[tokio::test(start_paused = true)]
 async fn repair_preserves_log_and_vote() {
     let world = TestCluster::new(3);
@@ -219,8 +219,8 @@ async fn fencing_terminates_streams() {
     );
 }
 
-/// A leader that differs from the two others hands leadership over, enters quarantine as a follower, and takes the next leader's state;
-/// clients' writes go on, and no alarm is raised.
+/// A diverged leader transfers leadership, is quarantined as a follower, and installs the new leader's state. Client
+/// writes continue, and no alarm is raised.
 #[tokio::test(start_paused = true)]
 async fn diverged_leader_steps_down_and_is_repaired() {
     let world = TestCluster::new(3);
@@ -310,8 +310,8 @@ async fn consistent_members_are_never_quarantined() {
     assert_eq!(world.member(leader).view().alarms().raised().count(), 0);
 }
 
-/// A member that differs is not stopped while the majority needs it: it could not even receive the right state then. It is repaired as soon
-/// as another member is back.
+/// A diverged member is not quarantined while the quorum depends on it, because it could not receive the correct state
+/// without a quorum. It is repaired as soon as another member returns.
 #[tokio::test(start_paused = true)]
 async fn repair_is_deferred_while_quorum_needs_member() {
     let world = TestCluster::new(3);

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 const MIB: u64 = 1024 * 1024;
 
-/// Text that does not compress: segments are compressed, and the volume must get full.
+/// Generates incompressible text, so that the volume fills despite segment compression.
 fn noise(seed: u64, bytes: usize) -> String {
     TestRng::new(seed).text(bytes)
 }
@@ -75,7 +75,7 @@ async fn full_disk_rejects_only_puts() {
     }
 }
 
-/// A member survives even a volume that another program fills to the last byte.
+/// A member survives when another process fills its volume completely.
 #[tokio::test(start_paused = true)]
 async fn member_survives_completely_full_volume() {
     let world = TestCluster::new(1);
@@ -102,8 +102,7 @@ async fn member_survives_completely_full_volume() {
     accepted_within(&member, put("after", "3"), Duration::from_secs(2)).await;
 }
 
-/// Deleting and compacting frees a volume on which the next checkpoint did not fit. No file is freed without a
-/// checkpoint.
+/// Deleting and compacting frees a volume that was too full for a checkpoint, although freeing files requires one.
 #[tokio::test(start_paused = true)]
 async fn deletion_frees_volume_too_full_for_a_checkpoint() {
     let (log, world) = (CapturedLog::start(), TestCluster::new(1));
@@ -164,7 +163,7 @@ async fn deletion_frees_volume_too_full_for_a_checkpoint() {
     }
 }
 
-/// A small WAL volume does not limit the store, and either volume closes the gate when it is full.
+/// A small WAL volume does not limit the store size, and puts are rejected if either volume is full.
 #[tokio::test(start_paused = true)]
 async fn separate_wal_volume_is_checked_independently() {
     let (mut world, wal) = (TestCluster::new(1), MemDisk::new());
@@ -202,8 +201,8 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
         .unwrap_or_else(|_| panic!("{what} within a minute"));
 }
 
-/// A full disk on a follower costs the cluster only that follower's vote. The follower acknowledges no unsynced entry,
-/// rejects commands that store data, and catches up once space is freed. The harness panics if a WAL writer fails.
+/// A full disk on a follower affects only that follower. It acknowledges no unsynced entry, rejects commands that store
+/// data, and catches up once space is freed. The harness panics if a WAL writer fails.
 #[tokio::test(start_paused = true)]
 async fn full_follower_disk_does_not_affect_other_members() {
     let world = TestCluster::new(3);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Returns a cluster that has evicted the key "old", and its leader, whose block with that key is corrupt.
+/// Returns a cluster that has evicted the key "old", and its leader, on which that key's block is corrupt.
 async fn damaged(size: u64) -> (TestCluster, MemberId) {
     let world = TestCluster::new(size);
     for id in world.ids() {
@@ -54,7 +54,7 @@ async fn read_of_corrupt_record_fails_until_repaired() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn command_waits_for_the_repair() {
+async fn apply_waits_for_repair_of_corrupt_record() {
     let (world, id) = damaged(3).await;
     let applied = world.member(id).propose(keep_value()).await.unwrap();
     assert!(applied.outcome.result.is_ok());
@@ -94,8 +94,7 @@ async fn single_member_stops_instead_of_skipping_a_command() {
     assert!(ended.0.contains("failed to read a value from disk"), "{ended}");
 }
 
-/// Returns a cluster that has evicted a deletion at revision 3, whose block is corrupt on the first `damaged_count`
-/// members.
+/// Returns a cluster whose evicted deletion at revision 3 is corrupt on the first `damaged_count` members.
 async fn damaged_deletion(size: u64, damaged_count: usize) -> (TestCluster, Member) {
     let (world, origin) = (TestCluster::new(size), tokio::time::Instant::now());
     for id in world.ids() {

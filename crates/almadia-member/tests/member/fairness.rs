@@ -1,4 +1,4 @@
-//! Tests fair queueing, priorities, rates and the reserve on whole clusters.
+//! Tests fair queueing, priorities, rate limits and the space reserve in complete clusters.
 
 use almadia_command::{
     ClusterVersion, Command, Compact, Compare, CompareTarget, Control, ControlKind, Kind, LeaseGrant,
@@ -56,7 +56,7 @@ async fn set_priorities(member: &Member) {
     write(member, put("normal", "0")).await.unwrap();
 }
 
-/// A guarded transaction, as Kubernetes sends for an update.
+/// Builds a conditional transaction like the one that Kubernetes sends for an update.
 fn update(puts: &[(&str, &str)]) -> Command {
     let key = Bytes::copy_from_slice(puts[0].0.as_bytes());
     let operation = |kind| Operation { kind: Some(kind) };
@@ -83,7 +83,7 @@ fn update(puts: &[(&str, &str)]) -> Command {
 
 /// During a flood on any member, a small write takes at most a tenth as long as the flood's writes.
 #[tokio::test(start_paused = true)]
-async fn small_write_overtakes_flood() {
+async fn small_write_latency_stays_low_under_overload() {
     for (flooded, connections) in [(0, 2000), (1, 4)] {
         let world = TestCluster::new(3);
         let members = members(&world).await;
@@ -133,7 +133,7 @@ async fn full_queue_rejects_heaviest_user() {
     );
 }
 
-/// A rate holds for the cluster, however the clients are spread over the members, and only for its prefix.
+/// A rate limit applies only to its prefix, and cluster-wide, regardless of which members the clients use.
 #[tokio::test(start_paused = true)]
 async fn rate_limit_is_cluster_wide() {
     let world = TestCluster::new(3);
@@ -179,7 +179,7 @@ fn limit_memory(world: &TestCluster, ids: &[MemberId]) -> Arc<AtomicU64> {
     used_mib
 }
 
-/// Low priority is rejected first, then normal and growing writes, then high-priority overwrites. Deletes pass.
+/// Rejection order: low-priority writes, normal and size-increasing writes, high-priority overwrites. Deletes succeed.
 #[tokio::test(start_paused = true)]
 async fn writes_are_rejected_in_priority_order() {
     let world = TestCluster::new(3);
@@ -217,7 +217,7 @@ async fn writes_are_rejected_in_priority_order() {
     }
 }
 
-/// Renewals continue while overwrites fill the volume with history, and a compaction then makes space.
+/// Renewals continue while overwrites fill the volume with history, and a compaction then frees space.
 #[tokio::test(start_paused = true)]
 async fn reserve_keeps_renewals_working_on_full_volume() {
     let world = TestCluster::new(1);

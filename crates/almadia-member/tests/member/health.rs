@@ -63,7 +63,7 @@ async fn until(limit: Duration, what: &str, holds: impl Fn() -> bool) -> Duratio
     started_at.elapsed()
 }
 
-/// Proposes a put of this size after each pause, without waiting for outcomes, until the result is dropped.
+/// Proposes a put of `bytes` every `pause`, without waiting for outcomes, until the returned set is dropped.
 fn write_continuously(member: Member, bytes: usize, pause: Duration) -> JoinSet<()> {
     let mut writer = JoinSet::new();
     writer.spawn(async move {
@@ -151,9 +151,9 @@ async fn leader_with_hung_disk_steps_down_and_rejoins() {
     assert_eq!(hung.term().0, cluster.term.0 + 1);
 }
 
-/// The election would wait for the hung disk, and reads would stop too.
+/// Stepping down would also stop reads, because the election would block on the hung disk.
 #[tokio::test(start_paused = true)]
-async fn hung_leader_stays_while_quorum_needs_it() {
+async fn hung_leader_keeps_leadership_if_required_for_quorum() {
     let cluster = Cluster::start(3, Duration::ZERO).await;
     cluster.world.crash(cluster.followers[1]).await;
     cluster.sync_times[&cluster.leader].set(HUNG);

@@ -100,7 +100,7 @@ async fn isolated_leader_loses_lease_before_election() {
     }
 }
 
-/// After a transfer of leadership the old leader stops before the new one begins, though followers would have waited.
+/// In a transfer, the old leader stops renewing before the new one starts, even though its lease has not expired.
 #[tokio::test(start_paused = true)]
 async fn leader_leases_do_not_overlap_during_transfer() {
     let (world, _, _) = three().await;
@@ -154,7 +154,7 @@ async fn restarted_follower_delays_its_vote() {
     assert!(renewed > 0);
 }
 
-/// The vote delay after a restart does not keep a whole cluster from coming back.
+/// The vote delay after a restart does not prevent an election after a full cluster restart.
 #[tokio::test(start_paused = true)]
 async fn restarted_cluster_elects_leader_promptly() {
     let (world, _, _) = three().await;

@@ -1,4 +1,4 @@
-//! Tests what learners serve, and that they count towards no quorum.
+//! Tests which requests learners serve, and that learners never count towards a quorum.
 
 use crate::membership::{add, join};
 use almadia_command::MemberId;
@@ -7,7 +7,7 @@ use almadia_test_cluster::{TestCluster, drop_log, get, put};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Three voters and a learner. Returns the leader, the followers and the learner.
+/// Starts three voters and a learner. Returns the leader, the followers and the learner.
 async fn cluster() -> (TestCluster, Member, Vec<MemberId>, Member) {
     let mut world = TestCluster::new(3);
     world.start_all().await;
@@ -28,7 +28,7 @@ async fn ordinary_learner_stays_restricted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn isolated_learner_confirms_no_read() {
+async fn isolated_learner_fails_linearizable_reads() {
     let (world, leader, _, learner) = cluster().await;
     world.isolate(learner.id(), true);
     leader.propose(put("k", "new")).await.unwrap();

@@ -43,7 +43,7 @@ async fn three() -> (TestCluster, MemberId, Vec<MemberId>) {
     (world, leader, followers)
 }
 
-/// Checks every 20 ms until the key is gone; returns how long that took since `begun`.
+/// Polls every 20 ms until the key is deleted, and returns the time elapsed since `begun`.
 async fn gone_after(member: &Member, key: &str, begun: Instant) -> Duration {
     while get(member, key).await.is_some() {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -103,7 +103,7 @@ async fn keepalives_through_followers_need_no_log_entries() {
     assert_eq!(one.keep_lease_alive(LeaseId(7)).await, Ok(0));
 }
 
-/// The leader knows a lease as soon as any member has acknowledged its grant.
+/// A lease is visible on the leader as soon as any member has acknowledged its grant.
 #[tokio::test(start_paused = true)]
 async fn new_lease_can_be_renewed_on_any_member() {
     let (world, _, _) = three().await;
@@ -241,7 +241,7 @@ async fn former_leader_cannot_revoke_lease() {
     assert_eq!(world.member(old).keep_lease_alive(LeaseId(7)).await, Ok(4));
 }
 
-/// Puts one value after the other until `until`; returns the 99th percentile of the times.
+/// Runs sequential puts until `until`, and returns the 99th percentile latency.
 async fn put_p99(member: Member, until: Instant) -> Duration {
     let mut times = Vec::new();
     while Instant::now() < until {
@@ -363,7 +363,7 @@ async fn generated_lease_ids_are_unique() {
     assert_eq!(drawn.len(), 4000);
 }
 
-/// Renews lease 7 every second, without waiting for responses, until the result is dropped.
+/// Renews lease 7 every second, without waiting for responses, until the returned set is dropped.
 pub fn keep_trying(member: Member) -> JoinSet<()> {
     let mut holder = JoinSet::new();
     holder.spawn(async move {
@@ -377,7 +377,7 @@ pub fn keep_trying(member: Member) -> JoinSet<()> {
     holder
 }
 
-/// Cuts all links, so that no member can be elected meanwhile.
+/// Disconnects all members for `length`, so that no leader can be elected.
 async fn outage(world: &TestCluster, length: Duration) {
     world.ids().into_iter().for_each(|id| world.isolate(id, true));
     tokio::time::sleep(length).await;

@@ -40,8 +40,8 @@ async fn physical_compaction_waits_for_completion() {
     }
 }
 
-/// The largest command reaches every member from a follower, in frames that a socket carries; a larger one would stop the log on all
-/// members.
+/// A maximum-size command proposed on a follower reaches every member within the frame size limit. A larger command
+/// would stall replication on all members.
 #[tokio::test(start_paused = true)]
 async fn command_larger_than_a_frame_is_rejected() {
     let world = TestCluster::new(3);
@@ -59,7 +59,7 @@ async fn command_larger_than_a_frame_is_rejected() {
     member.propose(put("k", "v")).await.unwrap();
 }
 
-/// No member could decode it from the log.
+/// The transaction must be rejected, because no member could decode it from the log.
 #[tokio::test(start_paused = true)]
 async fn deeply_nested_transaction_is_rejected() {
     let world = TestCluster::new(1);

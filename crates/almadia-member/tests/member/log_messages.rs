@@ -1,4 +1,4 @@
-//! Tests the log messages that docs/operating/failure-modes.md lists, and those of a stop.
+//! Tests the shutdown log messages and those listed in docs/operating/failure-modes.md.
 
 use crate::captured_log::CapturedLog;
 use almadia_member::{HealthProblem, Limits, MemoryBudget};

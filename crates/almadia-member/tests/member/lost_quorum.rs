@@ -1,4 +1,4 @@
-//! Tests what the survivor of a lost quorum keeps in snapshots and forced clusters.
+//! Tests which data survives a quorum loss in snapshots and with `--force-new-cluster`.
 
 use almadia_command::{ClusterId, MemberId, Range};
 use almadia_disk::{Loss, MemDisk};
@@ -17,7 +17,7 @@ struct Survivor {
 }
 
 impl Survivor {
-    /// Captures the state that killing the member now would leave.
+    /// Captures the member's state as if it were killed now.
     fn of(world: &TestCluster, id: MemberId) -> Self {
         let disk = world.disk(id).copy();
         Self { id, disk }
@@ -27,7 +27,7 @@ impl Survivor {
         earlier.on_disks([(self.id, self.disk.clone())].into())
     }
 
-    /// Starts the member alone.
+    /// Starts the member without its peers.
     async fn start(&self, earlier: &TestCluster, force: &ForceNewCluster) -> (TestCluster, Member) {
         let world = self.world(earlier);
         let member = world
@@ -54,7 +54,7 @@ fn from(id: MemberId, cluster: ClusterId) -> ForceNewCluster {
     force
 }
 
-/// The keys in the member's own state, which is what a snapshot has.
+/// Returns the keys in the member's local store, which a snapshot would contain.
 fn keys(member: &Member) -> Vec<String> {
     let all = Range {
         key: vec![0].into(),
@@ -66,7 +66,7 @@ fn keys(member: &Member) -> Vec<String> {
     records.iter().map(|record| key(record.key())).collect()
 }
 
-/// Three members, of which the leader has an entry that it cannot commit.
+/// Returns a three-member cluster whose leader has an entry that it cannot commit.
 async fn lost_quorum() -> (TestCluster, MemberId) {
     let world = TestCluster::new(3);
     world.start_all().await;
@@ -89,7 +89,7 @@ async fn assert_is_alone(member: &Member, keys_wanted: &[&str]) {
     assert_eq!(members, [(member.id(), true)]);
 }
 
-/// Adds a second voter to a cluster of one.
+/// Adds a second voter to a single-member cluster.
 async fn grow(world: &mut TestCluster, member: &Member) {
     let added = member.add_member(vec!["http://new:2380".to_owned()], false).await;
     let id = added.unwrap().member;
@@ -102,7 +102,7 @@ async fn grow(world: &mut TestCluster, member: &Member) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restarted_survivor_has_served_but_no_uncommitted_data() {
+async fn restarted_survivor_keeps_served_data_and_omits_uncommitted() {
     let (world, leader) = lost_quorum().await;
     for id in world.ids() {
         let (_world, member) = Survivor::of(&world, id).start(&world, &flag(false)).await;
@@ -127,7 +127,7 @@ async fn confirmed_snapshot_has_every_acknowledged_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn forced_cluster_has_the_whole_log_and_a_new_id() {
+async fn force_new_cluster_keeps_log_and_changes_cluster_id() {
     let (world, id) = lost_quorum().await;
     let survivor = Survivor::of(&world, id);
     let old = survivor.cluster();
@@ -140,7 +140,7 @@ async fn forced_cluster_has_the_whole_log_and_a_new_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn learner_can_be_the_survivor() {
+async fn learner_can_force_new_cluster() {
     let mut world = TestCluster::new(1);
     world.start_all().await;
     let first = world.member(world.leader().await);
@@ -155,7 +155,7 @@ async fn learner_can_be_the_survivor() {
     assert_eq!(member.members()[0].info.peer_urls, urls);
 }
 
-/// A flag that is left in a manifest must not split the cluster, and there are two ways to recover a second time.
+/// Leaving the flag in a manifest must not split the cluster. Also tests both ways to force a second recovery.
 #[tokio::test(start_paused = true)]
 async fn force_new_cluster_applies_only_once() {
     let (world, id) = lost_quorum().await;
@@ -185,7 +185,7 @@ async fn force_new_cluster_applies_only_once() {
     }
 }
 
-/// New members often get the survivor's command line.
+/// New members are often started with the survivor's command line, including the flag.
 #[tokio::test(start_paused = true)]
 async fn force_flag_on_empty_directory_has_no_later_effect() {
     let world = TestCluster::new(3);
@@ -217,8 +217,8 @@ async fn member_without_data_cannot_force_a_cluster() {
     }
 }
 
-/// After a kill or a power loss between any two calls of the disk, the member is in its old cluster or alone in a new one, and a second run
-/// completes the first.
+/// After a crash or power loss between any two disk operations, the member is either in its old cluster or the only
+/// member of a new one. A second run completes the recovery.
 #[tokio::test(start_paused = true)]
 async fn recovery_survives_interruption_at_any_point() {
     let (world, id) = lost_quorum().await;

@@ -1,6 +1,6 @@
 //! Tests complete members in virtual time, with one file per topic.
 //!
-//! Disks and the network are in memory. All tests share one executable, because each would compile consensus again.
+//! Disks and the network are in memory. All tests share one binary, so that consensus is compiled only once.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on may panic")]
 
 mod applying;

@@ -25,7 +25,6 @@ fn ask(instance: MemberId, number: u64) -> MembershipQuery {
     }
 }
 
-/// Waits until a condition holds.
 async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let so = async {
         while !is_so() {
@@ -355,7 +354,7 @@ impl Churn {
         }
     }
 
-    /// All running members agree on one list, which contains no removed member, and have every acknowledged put.
+    /// Checks that running members agree on a member list without removed members, and have all acknowledged puts.
     async fn settle(&mut self) {
         let leader = self.world.member(self.world.leader().await);
         leader.propose(put("last", "v")).await.unwrap();

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The two voters that remain while a third is replaced. Returns the leader and the follower.
+/// Sets up the two voters that remain while a third is replaced. Returns the leader and the follower.
 async fn two_voters() -> (TestCluster, Member, MemberId) {
     let world = TestCluster::new(2);
     // Joint consensus then lasts longer than the pause between two checks for the vote.

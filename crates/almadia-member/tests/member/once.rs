@@ -1,6 +1,6 @@
-//! Tests that a command is applied once when its leader dies and returns.
+//! Tests that a command is applied once if the leader crashes and restarts.
 //!
-//! The leader is back before any other member is elected.
+//! The leader restarts before any other member is elected.
 
 use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;

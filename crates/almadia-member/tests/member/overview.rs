@@ -1,4 +1,4 @@
-//! Tests that every member reports the true status of the whole cluster.
+//! Tests that every member reports the correct status of the whole cluster.
 //!
 //! The console shows these reports.
 
@@ -72,8 +72,7 @@ async fn follower_reports_all_members() {
     }
 }
 
-/// The reports show that a leader is cut off, that another one leads in a higher term, and that the old one comes back; each event is
-/// reported once.
+/// The reports show the leader's isolation, a new leader in a higher term, and the old leader's return, each once.
 #[tokio::test(start_paused = true)]
 async fn leader_change_is_reported_once() {
     let world = TestCluster::new(3);
@@ -127,8 +126,8 @@ async fn leader_change_is_reported_once() {
     assert!(numbers.is_sorted());
 }
 
-/// A member that was isolated on purpose reports that at once for itself, and to the others as soon as they reach it again; one that is
-/// isolated from a single peer names that peer.
+/// A deliberately isolated member reports its isolation locally at once, and to peers after reconnecting. If it is
+/// isolated from a single peer, the report names that peer.
 #[tokio::test(start_paused = true)]
 async fn isolation_is_reported() {
     let world = TestCluster::new(3);

@@ -1,8 +1,8 @@
-//! Tests power losses after every sync: acknowledged writes survive, and no revision goes back.
+//! Tests that power losses never lose acknowledged writes or roll back revisions.
 //!
-//! The file operations of a run are recorded; for each sync the disk is rebuilt as a power loss right after it would
-//! leave it, unsynced bytes dropped, and the member is started on that. A write that was acknowledged when `n` syncs
-//! had been made must be found on every image from the `n`-th on.
+//! The test records all file operations. For each sync, it builds the disk image that a power loss right after that
+//! sync would leave, without unsynced data, and starts a member on it. A write acknowledged after `n` syncs must be
+//! present in image `n` and all later images.
 
 use almadia_command::{Command, Compact, Kind, MemberId, Range, Revision};
 use almadia_disk::{Disk, MemDisk};
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The acknowledged writes when the disks had made this many syncs.
+/// The writes that had been acknowledged at a given sync count.
 struct AcknowledgedWrites {
     key: String,
     revision: Revision,
@@ -90,7 +90,7 @@ async fn check(world: &TestCluster, expected: &[&AcknowledgedWrites], moment: &s
     }
 }
 
-/// One member: a power loss right after every single sync (etcd#14370 lost writes here).
+/// Simulates a power loss on a single member after each sync (etcd#14370 lost writes in this case).
 #[tokio::test(start_paused = true)]
 async fn single_member_survives_power_loss_after_every_sync() {
     let world = TestCluster::new(1);
@@ -117,7 +117,7 @@ async fn single_member_survives_power_loss_after_every_sync() {
     }
 }
 
-/// Three members lose power at the same moment: right after each acknowledged write.
+/// All three members lose power simultaneously after each acknowledged write.
 #[tokio::test(start_paused = true)]
 async fn cluster_survives_simultaneous_power_loss() {
     let world = TestCluster::new(3);

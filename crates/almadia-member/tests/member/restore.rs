@@ -1,6 +1,6 @@
-//! Tests that a backup of a running cluster becomes a new cluster.
+//! Tests restoring a backup of a running cluster as a new cluster.
 //!
-//! It has all the data, accepts new members, and has new ids.
+//! The restored cluster has all the data, accepts new members, and uses new IDs.
 
 use almadia_command::{GroupId, MemberId};
 use almadia_disk::{Disk, MemDisk};
@@ -10,7 +10,7 @@ use almadia_test_cluster::{TestCluster, get, put};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The part of SHA-256 that the program uses.
+/// FNV-1a, as a stand-in for the truncated SHA-256 that the binary uses.
 fn digest(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)

@@ -39,7 +39,7 @@ enum DiskFailure {
     Paused,
 }
 
-/// No put fails while five times the volume is written, and the follower catches up afterwards.
+/// Checks that writing five times the volume size fails no put, and that the follower catches up afterwards.
 async fn outlasts(sickness: DiskFailure) {
     let (world, sync_time) = (TestCluster::new(3), SyncTime::default());
     let [sick, one, other] = world.ids()[..] else {

@@ -6,7 +6,7 @@ use almadia_test_cluster::{TestCluster, drop_log, get, put};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The leader; a stopped follower that has acknowledged and lost the key `lost`; and a stopped one that never had it.
+/// Returns the leader and two stopped followers: one lost the acknowledged key `lost`, and the other never had it.
 async fn roll_back(drops_log: bool) -> (TestCluster, [MemberId; 3]) {
     let mut world = TestCluster::new(3);
     world.start_all().await;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 
-/// A running cluster, its leader, and the others.
+/// Starts a cluster, and returns it with its leader and followers.
 async fn cluster(size: u64, round_trip: Duration) -> (TestCluster, MemberId, Vec<MemberId>) {
     let world = TestCluster::new(size);
     world.set_round_trip(round_trip);
@@ -24,7 +24,7 @@ async fn cluster(size: u64, round_trip: Duration) -> (TestCluster, MemberId, Vec
     (world, leader, others)
 }
 
-/// Begins a request each millisecond; returns the longest time of those after the first hundred, in round trips.
+/// Starts a request every millisecond. Returns the maximum latency in round trips, ignoring the first 100 requests.
 async fn slowest<F>(member: Member, request: impl Fn(Member) -> F) -> f64
 where
     F: Future<Output = ()> + Send + 'static,
@@ -64,7 +64,7 @@ async fn read_takes_one_round_trip_on_each_of_three_members() {
     }
 }
 
-/// The leader's lease still holds at that moment; reads do not rely on it.
+/// Reads require a quorum even while the leader lease is still valid.
 #[tokio::test(start_paused = true)]
 async fn read_is_not_confirmed_by_two_of_five_members() {
     let (world, leader, others) = cluster(5, Duration::ZERO).await;
@@ -89,7 +89,7 @@ fn term(member: &Member) -> u8 {
     member.standing().borrow().term.0.try_into().unwrap()
 }
 
-/// A follower of an earlier release sends no term.
+/// Also covers followers on older releases, which send no term.
 #[tokio::test(start_paused = true)]
 async fn requester_counts_towards_read_quorum_only_in_same_term() {
     const REFUSED: &[u8] = b"\x18\x07";
@@ -114,7 +114,7 @@ fn question(term: u8) -> Vec<u8> {
 
 const CONFIRMED: &[u8] = b"\x08\x01\x1a\x00";
 
-/// Its next start in the same process may vote in a later term while the connection is still open.
+/// The voter may restart in the same process and vote in a later term while the old connection is still open.
 #[tokio::test(start_paused = true)]
 async fn stopped_voter_does_not_confirm_reads() {
     let (world, leader, others) = cluster(3, Duration::ZERO).await;

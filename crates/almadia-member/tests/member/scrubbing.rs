@@ -30,7 +30,7 @@ fn damages(disk: &MemDisk) -> usize {
     keeper.damages().len()
 }
 
-/// Three members with two checkpoints on `victim` and some log after them.
+/// Prepares a three-member cluster in which `victim` has two checkpoints followed by more log entries.
 async fn with_checkpoints(world: &TestCluster) -> (MemberId, MemberId) {
     world.start_all().await;
     let leader = world.leader().await;

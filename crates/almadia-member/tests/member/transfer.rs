@@ -1,4 +1,4 @@
-//! Tests leadership transfers whose successor does not take over.
+//! Tests leadership transfers in which the transferee fails to become leader.
 
 use almadia_member::MoveLeaderError;
 use almadia_test_cluster::{TestCluster, put};

@@ -1,4 +1,4 @@
-//! Tests watches on every member, over changes of leader and snapshots.
+//! Tests watches on every member across leader changes and snapshots.
 
 use almadia_command::{Compact, Kind, LogIndex, MemberId, Revision};
 use almadia_member::Member;
@@ -28,7 +28,7 @@ impl Follower {
         }
     }
 
-    /// Reads until it has the events up to `revision`, or an error.
+    /// Receives events until `revision` is reached or an error occurs.
     async fn read_to(&mut self, revision: i64) {
         let reading = async {
             while self.compacted.is_none() && self.told.last().is_none_or(|(last, _)| *last < revision) {
@@ -55,7 +55,7 @@ impl Follower {
             .expect("everything is told in time");
     }
 
-    /// Checks that it has every revision up to `revision`, each once.
+    /// Asserts that every revision up to `revision` was received exactly once.
     fn has_all(&self, revision: i64) {
         let told: Vec<i64> = self.told.iter().map(|(revision, _)| *revision).collect();
         assert_eq!(told, (2..=revision).collect::<Vec<_>>());
@@ -75,8 +75,7 @@ fn others(world: &TestCluster, one: MemberId) -> Vec<MemberId> {
     world.ids().into_iter().filter(|id| *id != one).collect()
 }
 
-/// On every member, a watcher receives all events once and in order while the leader is isolated, replaced and
-/// reconnected.
+/// Watchers on all members receive each event once and in order while the leader is isolated, replaced and reconnected.
 #[tokio::test(start_paused = true)]
 async fn watch_delivers_events_exactly_once_across_leader_change() {
     let world = TestCluster::new(3);
@@ -98,7 +97,7 @@ async fn watch_delivers_events_exactly_once_across_leader_change() {
     }
 }
 
-/// Purges the log up to beyond `index`. Entries that replication is reading stay for a moment.
+/// Purges the log past `index`. Entries that replication is reading may briefly delay the purge.
 async fn purge_beyond(member: &Member, index: LogIndex) {
     let purging = async {
         loop {
@@ -115,7 +114,7 @@ async fn purge_beyond(member: &Member, index: LogIndex) {
         .expect("the log goes in time");
 }
 
-/// A member is cut off while the others purge their logs: it gets a snapshot, not entries.
+/// Isolates a member while the others purge their logs, so that it must catch up from a snapshot.
 async fn after_a_snapshot(compact: bool) -> (Follower, i64) {
     let world = TestCluster::new(3);
     world.start_all().await;
@@ -159,7 +158,7 @@ async fn watch_delivers_events_exactly_once_across_snapshot() {
     follower.has_all(last);
 }
 
-/// When the skipped events are compacted, the watcher gets that error instead.
+/// If the missed events were compacted, the watcher receives a compaction error.
 #[tokio::test(start_paused = true)]
 async fn snapshot_past_compaction_cancels_watch() {
     let (follower, last) = after_a_snapshot(true).await;

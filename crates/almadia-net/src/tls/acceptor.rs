@@ -1,4 +1,4 @@
-//! Performs TLS handshakes on the listening side, and explains failures in one line.
+//! Performs server-side TLS handshakes, and reports failures as one-line messages.
 
 use super::certificate::CertificateInfo;
 use super::pem::ConfiguredFile;
@@ -17,7 +17,7 @@ use tokio_rustls::rustls::sign::SingleCertAndKey;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 use tokio_rustls::server::TlsStream;
 
-/// The protocols for clients: gRPC, and plain HTTP for those that only want metrics or JSON.
+/// The ALPN protocols for clients: HTTP/2 for gRPC, and HTTP/1.1 for metrics and JSON.
 pub(super) const ALPN_CLIENTS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// The response of Go's server to plain HTTP/1 on a TLS port, which clients recognize.
@@ -32,7 +32,7 @@ pub struct Acceptor {
     files: TlsFiles,
 }
 
-/// A connection after its handshake.
+/// An established TLS connection.
 #[derive(Debug)]
 pub struct AcceptedStream<IO> {
     /// The decrypted stream.
@@ -44,10 +44,10 @@ pub struct AcceptedStream<IO> {
 /// Why a handshake failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeFailure {
-    /// The other side hung up in the middle: probes and port scanners do that.
+    /// The client disconnected during the handshake, as probes and port scanners do.
     #[error("the connection was closed during the TLS handshake")]
     HungUp,
-    /// The other side does not speak TLS.
+    /// The client did not use TLS.
     #[error("the client sent plain text to a TLS port; use https://")]
     PlainText,
     /// The handshake was rejected for the given reason, which should be logged.
@@ -56,7 +56,7 @@ pub enum HandshakeFailure {
 }
 
 impl Acceptor {
-    /// Reads the files; `protocols` are offered by ALPN.
+    /// Loads the TLS files and creates an acceptor that offers `protocols` through ALPN.
     pub(super) fn open(
         files: TlsFiles,
         settings: &TlsSettings,
@@ -78,27 +78,27 @@ impl Acceptor {
         })
     }
 
-    /// Names the hosts that a wildcard in a peer's certificate may stand for.
+    /// Sets the host names that a wildcard in a peer certificate may match.
     pub(super) fn expecting(self, peer_hosts: Vec<String>) -> Self {
         Self { peer_hosts, ..self }
     }
 
-    /// With default settings.
+    /// Creates an acceptor with default settings.
     #[doc(hidden)]
     pub fn for_tests(files: TlsFiles) -> Self {
         Self::open(files, &TlsSettings::default(), &ALPN_CLIENTS).expect("files that a test has made")
     }
 
-    /// Runs the check for changed files, which otherwise happens each second.
+    /// Checks for changed TLS files immediately. The check normally runs every second.
     #[doc(hidden)]
     pub fn look_again(&self) {
         self.live.look();
     }
 
-    /// Performs the handshake.
+    /// Performs the handshake. The caller must apply a timeout.
     ///
     /// # Errors
-    /// [`HandshakeFailure`]; the connection is closed then. It has no time limit of its own.
+    /// [`HandshakeFailure`], after which the connection is closed.
     pub async fn accept<IO>(&self, io: IO) -> Result<AcceptedStream<IO>, HandshakeFailure>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
@@ -130,7 +130,7 @@ impl Acceptor {
         })
     }
 
-    /// The user of a certificate, if certificates identify users.
+    /// Returns the certificate's common name as the user name, if client certificates are required.
     pub fn user(&self, certificate: &CertificateInfo) -> Option<String> {
         let counts = self.files.requires_client_certificate;
         certificate.common_name.clone().filter(|_| counts)
@@ -141,10 +141,10 @@ impl Acceptor {
         self.files.is_automatic
     }
 
-    /// Checks that a peer with a certificate for certain hosts may come from `address`.
+    /// Checks the peer's source `address` against the hosts in its certificate.
     ///
     /// # Errors
-    /// The reason, if it may not.
+    /// Returns an error message if the address is not allowed.
     pub async fn check_origin(
         &self,
         certificate: &CertificateInfo,
@@ -165,7 +165,7 @@ impl Refresh for Acceptor {
     }
 }
 
-/// The files of a listener.
+/// Returns the TLS files that a listener uses.
 fn sources(files: &TlsFiles) -> Vec<ConfiguredFile> {
     let asks = files.asks_for_certificate();
     // As in etcd: a listener that asks for certificates without naming CAs trusts those of this machine.

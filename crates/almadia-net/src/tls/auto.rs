@@ -14,10 +14,10 @@ use tracing::info;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// The certificate's name in its directory.
+/// The file name of the certificate.
 const CERTIFICATE: &str = "cert.pem";
 
-/// A certificate with less time left than this is replaced at a start.
+/// Minimum remaining validity, below which the certificate is regenerated at startup.
 const LEFT_MIN: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// Returns the TLS files, including those that auto-TLS generates, or `None` without TLS. The result is marked

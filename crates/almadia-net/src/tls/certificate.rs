@@ -21,7 +21,7 @@ pub use self::CertificateInfo as Facts;
 pub struct CertificateInfo {
     /// The subject, as text.
     pub subject: String,
-    /// The common name; etcd takes it as the user's name.
+    /// The common name, which etcd uses as the user name.
     pub common_name: Option<String>,
     /// The issuer, as text.
     pub issuer: String,
@@ -77,7 +77,7 @@ impl CertificateInfo {
         self.dns_names.iter().cloned().chain(addresses).collect()
     }
 
-    /// The bytes of the serial number in the certificate.
+    /// Returns the raw bytes of the serial number.
     pub fn serial_bytes(&self) -> Vec<u8> {
         let digits = self.serial.as_bytes().chunks(2);
         let byte = |pair| {
@@ -110,7 +110,7 @@ pub fn read_chain(path: &Path) -> Result<Vec<CertificateInfo>, String> {
     chain.iter().map(CertificateInfo::read).collect()
 }
 
-/// The current time in seconds since 1970.
+/// Returns the current time in Unix seconds.
 pub fn now() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_secs()).unwrap_or(i64::MAX)

@@ -25,7 +25,7 @@ use x509_parser::x509::X509Version;
 /// Maximum number of signature checks per verification, as in Go. This bounds the work for a hostile chain.
 const SIGNATURES_MAX: u32 = 100;
 
-/// Shorter RSA keys are too weak to trust.
+/// Minimum RSA key size. Shorter keys are insecure.
 const RSA_BITS_MIN: usize = 2048;
 
 /// Extensions that are evaluated here, whether they are critical or not.
@@ -65,7 +65,7 @@ pub(super) struct Authorities {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// A trusted certificate; it is parsed again when its name is needed.
+/// A trust anchor, which is parsed again on demand.
 #[derive(Debug)]
 struct TrustedCertificate {
     subject: Vec<u8>,
@@ -168,7 +168,7 @@ struct Search<'a> {
     role: Role,
     now: UnixTime,
     signatures_left: u32,
-    /// Why a promising chain was rejected.
+    /// The reason why a candidate chain was rejected.
     hint: Option<Error>,
 }
 
@@ -229,7 +229,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Checks a chain as a whole: purposes, names, revocations.
+    /// Checks key usages, name constraints and revocations for a complete chain.
     fn accept(&self, chain: &[&Link<'_>]) -> Result<(), Error> {
         for (at, link) in chain.iter().enumerate() {
             if !link.serves(self.role) {
@@ -348,7 +348,7 @@ impl<'a> Link<'a> {
         Err(Error::InvalidCertificate(error))
     }
 
-    /// Rewrites a validity error to blame this CA rather than the leaf certificate.
+    /// Rewrites a validity error to refer to this CA rather than the leaf certificate.
     fn outdated(&self, error: Error) -> Error {
         let validity = self.read.validity();
         match error {
@@ -364,8 +364,7 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Checks that the certificate may sign others. Old certificates without that information are accepted only as
-    /// roots.
+    /// Checks that the certificate may sign others. Legacy certificates that do not say so are accepted only as roots.
     fn may_sign(&self, is_root: bool) -> Result<(), Error> {
         let constraints = self.read.basic_constraints().ok().flatten();
         let is_authority = match constraints {

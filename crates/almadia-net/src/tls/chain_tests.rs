@@ -1,6 +1,6 @@
-//! Compares our result for certificates of all kinds with Go's.
+//! Compares certificate verification results with those of Go's crypto/x509.
 //!
-//! `scripts/certificates/main.go` makes them.
+//! `scripts/certificates/main.go` generates the test certificates.
 
 use super::chain::{Authorities, Role, verify_host};
 use super::revocation::Revocations;
@@ -13,7 +13,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 const CERTIFICATES: &str = include_str!("certificates.txt");
 
-/// 2030-01-01, the time of Go's check.
+/// The verification time that Go used: 2030-01-01.
 const NOW: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_893_456_000));
 
 fn certificates() -> BTreeMap<&'static str, CertificateDer<'static>> {
@@ -63,7 +63,7 @@ fn verification_matches_go() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// Any changed certificate is rejected without much work.
+/// Every modified certificate is rejected with bounded work.
 #[test]
 fn modified_certificates_are_rejected() {
     let certificates = certificates();

@@ -1,4 +1,4 @@
-//! Performs client-side TLS handshakes, and explains failures in one line.
+//! Performs client-side TLS handshakes, and reports failures as one-line messages.
 //!
 //! A server is trusted if it presents a certificate from a trusted CA for the dialed host. Errors include advice.
 
@@ -105,13 +105,13 @@ impl Connector {
         Ok(Self { live })
     }
 
-    /// With default settings.
+    /// Creates a connector with default settings.
     #[doc(hidden)]
     pub fn for_tests(files: &TlsFiles) -> Self {
         Self::for_peers(files, &TlsSettings::default()).expect("files that a test has made")
     }
 
-    /// Runs the check for changed files, which otherwise happens each second.
+    /// Checks for changed TLS files immediately. The check normally runs every second.
     #[doc(hidden)]
     pub fn look_again(&self) {
         self.live.look();
@@ -173,10 +173,10 @@ impl Connector {
         Arc::new(config)
     }
 
-    /// Performs the handshake with `host`, a name or an address that the certificate must be for.
+    /// Performs the handshake, and verifies the certificate against `host`, a DNS name or IP address.
     ///
     /// # Errors
-    /// [`NotConnected`]. It has no time limit of its own.
+    /// [`NotConnected`] if the handshake fails. The caller must apply a timeout.
     pub async fn connect<IO>(
         &self,
         host: &str,
@@ -211,7 +211,7 @@ pub fn server_name(host: &str) -> Result<ServerName<'static>, NotConnected> {
     })
 }
 
-/// The flags that name the files.
+/// The names of the command-line flags that configure the TLS files.
 struct Flags {
     shown: Option<(String, String)>,
     trusted: TrustSource,

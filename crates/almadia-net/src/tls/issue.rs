@@ -90,7 +90,7 @@ pub enum IssueError {
     Write {
         /// The path of the file.
         path: PathBuf,
-        /// The system's error.
+        /// The underlying I/O error.
         cause: io::Error,
     },
 }
@@ -106,7 +106,7 @@ pub fn authority(name: &str, validity: Duration) -> Result<IssuedCertificate, Is
     self_signed(name, &params)
 }
 
-/// Makes a certificate signed by `authority`.
+/// Issues a certificate signed by the CA `authority`.
 ///
 /// # Errors
 /// [`IssueError`].
@@ -137,7 +137,7 @@ pub fn unsigned(wish: &CertificateParams) -> Result<IssuedCertificate, IssueErro
     self_signed(&wish.name, &params)
 }
 
-/// Makes the list of revoked certificates of `authority`, by their serial numbers.
+/// Generates a CRL, signed by `authority`, that revokes the given serial numbers.
 ///
 /// # Errors
 /// [`IssueError`].
@@ -167,8 +167,7 @@ pub fn revocations(
     list.pem().map_err(error)
 }
 
-/// Writes a new file, readable only by its owner (mode 0600) or by all users (0644), atomically. An existing file stays unless `replace` is
-/// set.
+/// Atomically writes a file with mode 0600 if `is_secret`, or else 0644. Overwrites only if `replace` is set.
 ///
 /// # Errors
 /// [`IssueError::Exists`] or [`IssueError::Write`].

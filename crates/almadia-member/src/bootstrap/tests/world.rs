@@ -50,11 +50,11 @@ pub(super) struct ModelConfig {
 /// Planted bugs that random schedules must find.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum PlantedBug {
-    /// Promises are forgotten at a restart.
+    /// Promises are lost on restart.
     PromisesForgotten,
     /// A promise does not report the cluster that was accepted before.
     AcceptedUntold,
-    /// A member accepts although it has promised a higher ballot since.
+    /// An acceptor accepts a proposal even though it has promised a higher ballot.
     AcceptsLate,
     /// A proposal counts as chosen as soon as its proposer accepts it.
     NotAwaited,
@@ -128,11 +128,11 @@ pub(super) struct World {
     owners: BTreeMap<u64, (usize, u64)>,
     wipes: Vec<u64>,
     next_id: u64,
-    /// The members that have accepted in each ballot, with the number of disks that each had lost by then.
+    /// The acceptors of each ballot, with their wipe counts at the time they accepted.
     accepts: BTreeMap<Ballot, BTreeMap<usize, u64>>,
     /// The first cluster that a majority accepted, and its ballot.
     fact: Option<(Ballot, ClusterId)>,
-    /// The first cluster that a majority joined, and that may therefore have served, with each member's wipe count.
+    /// The first cluster that a majority joined (so it may have served clients), with each member's wipe count.
     served: Option<(ClusterId, BTreeMap<usize, u64>)>,
 }
 

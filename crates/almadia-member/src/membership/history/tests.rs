@@ -168,7 +168,7 @@ fn history_is_merged_from_the_leader() {
 }
 
 #[test]
-fn change_that_the_leader_reported_first_is_recorded_once() {
+fn event_merged_from_leader_is_not_duplicated() {
     let (leader, follower, members) = (History::default(), History::default(), [one(1, 0, "")]);
     leader.see(at(1, &members), None);
     follower.learn(leader.lines());

@@ -16,8 +16,7 @@ const LEADERLESS: &str =
 /// The cluster status as seen by the leader.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ClusterStatus {
-    /// All members sorted by rank, with unranked members last. Empty if there is no leader, because their status is
-    /// then unknown.
+    /// All members sorted by rank, unranked last. Empty without a leader, because their status is then unknown.
     #[prost(message, repeated, tag = "1")]
     pub members: Vec<MemberStatus>,
     /// Whether members join and leave automatically.

@@ -45,7 +45,7 @@ impl EligibleMembers {
         matches!(self, Self::Set(naming) if naming.replica_ordinal(name).is_some())
     }
 
-    /// True for a read replica that the leader has admitted. A learner that an operator added is left to the operator.
+    /// Returns true for an automatically admitted read replica. Manually added learners are not managed.
     pub(crate) fn is_replica(&self, member: &ClusterMember) -> bool {
         member.is_learner && member.info.is_unattended && self.is_replica_name(&member.info.name)
     }

@@ -65,8 +65,7 @@ pub struct PendingMember {
     pub rank: Option<u32>,
     /// The random instance ID of the data directory.
     pub instance: u64,
-    /// Whether the request arrived so long after the last membership change that it cannot be a delayed request from a
-    /// lost data directory.
+    /// Whether the request arrived too long after the last membership change to be a delayed one from a lost disk.
     pub has_asked_since: bool,
 }
 
@@ -122,7 +121,7 @@ pub enum Reason {
     BeyondTargetSize(String, u32),
     /// The target size is unknown.
     SizeUnknown(String),
-    /// No member of this cluster can have this name.
+    /// The name is not eligible for this cluster.
     Stranger(String),
     /// The read replica's name or peer URL is used by the given member, which it cannot replace.
     Conflict(String, MemberId),
@@ -134,8 +133,7 @@ pub enum Reason {
     Serves(String, MemberId),
 }
 
-/// Chooses the next step, in order of priority: finish a replacement, promote, remove superseded members, shrink,
-/// admit.
+/// Chooses the next step, by priority: finish a replacement, promote, remove superseded members, shrink, admit.
 pub fn next(observed: &ObservedCluster) -> Step {
     if !observed.is_committed {
         return Step::Wait(Reason::UnderWay);
@@ -348,8 +346,8 @@ impl ObservedCluster {
         }
     }
 
-    /// Returns true if the member can be removed safely. A running voter is removed before a higher rank only if a
-    /// majority remains without that rank, which may have just failed and would not be restarted.
+    /// Returns true if the member can be removed safely. A running voter is removed before a higher-ranked member only
+    /// if a quorum remains without that member, which may have just failed and would not be restarted.
     fn may_go(&self, one: &ObservedMember) -> bool {
         let staying = self
             .members

@@ -1,25 +1,25 @@
 //! Decides when the leader admits and removes the read replicas of a self-managed cluster.
 //!
-//! A replica is an automatically admitted learner named `SET-replica-N`. That name has no rank, so the plan for the voters neither
-//! promotes it nor waits for it, also on a leader whose release has no read replicas.
+//! A replica is an automatically admitted learner named `SET-replica-N`. That name has no rank, so the voter plan
+//! neither promotes it nor waits for it, even if the leader's release predates read replicas.
 
 use super::plan::{ObservedCluster, ObservedMember, PendingMember, Reason, RemovalReason, Step};
 use almadia_command::MemberId;
 use std::time::Duration;
 
-/// A replica that is unreachable for this long is removed, because it cannot leave by itself and holds back the cluster version.
-/// If it returns, it joins as a new member.
+/// A replica that is unreachable for this long is removed, because it cannot leave by itself and blocks cluster version
+/// upgrades. If it returns, it joins as a new member.
 pub(super) const UNREACHABLE_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The leader's observations of the replicas.
 pub(super) struct ObservedReplicas<'a> {
     pub(super) observed: &'a ObservedCluster,
-    /// Each replica, with the time for which it has not responded.
+    /// Each replica, with the time since its last response.
     pub(super) replicas: Vec<(MemberId, Duration)>,
 }
 
 impl ObservedReplicas<'_> {
-    /// The step to take instead of `for_voters`, if any. Replicas do not wait for each other to catch up.
+    /// Returns a replica step that overrides `for_voters`, if any. Replicas catch up concurrently.
     pub(super) fn next(&self, for_voters: &Step) -> Option<Step> {
         match for_voters {
             // These waits end only after the membership has been unchanged for a while, which a crashing replica would prevent.

@@ -131,7 +131,7 @@ impl ReconcilerState {
             .collect()
     }
 
-    /// Drops the requests that were granted. Otherwise, a member that leaves right after it joined would be admitted again.
+    /// Drops granted join requests, so that a member that leaves right after joining is not admitted again.
     pub(super) fn forget_admitted(&self, observed: &ObservedCluster) {
         self.notes()
             .asking
@@ -169,12 +169,12 @@ impl ReconcilerState {
         self.unchanged_for(index) < COMING_MAX
     }
 
-    /// The time since the membership entry at `index` was first seen as the newest.
+    /// Returns the time since the membership entry at `index` was first observed as the latest.
     pub(super) fn unchanged_for(&self, index: LogIndex) -> Duration {
         since(&mut self.notes().membership, index)
     }
 
-    /// The duration of this member's leadership in this term.
+    /// Returns how long this member has been the leader in `term`.
     pub(super) fn led_for(&self, term: Term) -> Duration {
         since(&mut self.notes().leads, term)
     }
@@ -205,7 +205,6 @@ impl ReconcilerState {
         }
     }
 
-    /// Counts a change that the leader has made.
     pub(super) fn count_change(&self) {
         self.notes().changes += 1;
     }

@@ -330,8 +330,8 @@ async fn full_restart_preserves_members_and_data() {
     }
 }
 
-/// A scale-down interrupts no request. The leaving member serves clients until only they block its removal, and remains
-/// a member until their requests have finished.
+/// A scale-down interrupts no request. The leaving member serves clients until it is next to be removed, and remains a
+/// member until their requests have finished.
 #[tokio::test(start_paused = true)]
 async fn leaving_member_drains_client_requests() {
     let pods = Pods::of(3).await;
