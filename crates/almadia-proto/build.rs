@@ -18,7 +18,7 @@ const FILES: [&str; 10] = [
     "grpc/reflection/v1/reflection.proto",
 ];
 
-/// Messages with a password, a hash or a token; `src/secrets.rs` says which of their fields may be shown.
+/// Messages that contain a password, hash or token. `src/secrets.rs` lists the fields that are safe to log.
 const SECRET: [&str; 5] = [
     ".etcdserverpb.AuthenticateRequest",
     ".etcdserverpb.AuthenticateResponse",
@@ -70,7 +70,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// `descriptors::METHODS` as source text.
+/// Generates the source code of `descriptors::METHODS`.
 fn methods(pool: &DescriptorPool) -> String {
     let method = |method: MethodDescriptor| {
         let kind = match (method.is_client_streaming(), method.is_server_streaming()) {
@@ -95,7 +95,7 @@ fn methods(pool: &DescriptorPool) -> String {
     format!("&[\n{text}]\n")
 }
 
-/// A `descriptors::ProtoFile` as source text.
+/// Generates the source code of a `descriptors::ProtoFile`.
 fn describe(file: &FileDescriptor) -> String {
     let mut services = Vec::new();
     let mut symbols = Vec::new();
@@ -120,7 +120,7 @@ fn describe(file: &FileDescriptor) -> String {
     text
 }
 
-/// The full names of everything that a message declares.
+/// Collects the fully qualified names of all symbols that a message declares.
 fn gather(message: &MessageDescriptor, symbols: &mut Vec<String>) {
     symbols.push(message.full_name().to_owned());
     symbols.extend(message.fields().map(|field| field.full_name().to_owned()));

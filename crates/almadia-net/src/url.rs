@@ -1,7 +1,7 @@
-//! Parses the URLs of the flags: scheme, host and port, or a socket's path.
+//! Parses listen and advertise URLs for TCP and Unix sockets.
 //!
-//! Only client URLs may have the path of a unix socket. Two URLs are equal when they mean the same address, however they were typed. No
-//! name is resolved here: that happens at each connection.
+//! Only client URLs may refer to a Unix socket. URLs are normalized, so different spellings of an address compare
+//! equal. Host names are resolved on each connection, not here.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -17,21 +17,21 @@ pub struct Url {
     pub is_tls: bool,
     /// A lowercase host name or a canonical IP address, without IPv6 brackets.
     pub host: String,
-    /// The port; 0 only for listening, on a free port.
+    /// The port. Port 0 is valid only for listening, and selects a free port.
     pub port: u16,
 }
 
-/// A client URL: a port, or a socket in the file system.
+/// A client URL, which refers to a TCP address or a Unix socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientUrl {
     /// `http://` or `https://`.
     Net(Url),
-    /// `unix://PATH`, or with TLS `unixs://PATH`; as in etcd, the rest is the path, relative unless there are three slashes, or only one
-    /// (`unix:/PATH`).
+    /// `unix://PATH`, or `unixs://PATH` for TLS. As in etcd, the path is relative unless the URL has the form
+    /// `unix:///PATH` or `unix:/PATH`.
     Unix {
         /// Whether the scheme is `unixs://`.
         is_tls: bool,
-        /// The socket's file.
+        /// The socket path.
         path: PathBuf,
     },
 }
@@ -66,7 +66,7 @@ impl ClientUrl {
     }
 }
 
-/// A parsed URL with the text that the operator wrote, for messages.
+/// A parsed URL with its original text, for use in messages.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ConfiguredUrl {
@@ -91,7 +91,7 @@ impl ConfiguredUrl {
         self.url.is_tls()
     }
 
-    /// Host and port, unless it names a socket file.
+    /// Returns the TCP URL, or `None` for a Unix socket.
     pub fn net(&self) -> Option<&Url> {
         match &self.url {
             ClientUrl::Net(url) => Some(url),
@@ -103,19 +103,19 @@ impl ConfiguredUrl {
 /// An error from parsing a URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
-    /// Neither `http://` nor `https://`.
+    /// The scheme is neither `http://` nor `https://`.
     #[error("the URL must begin with http:// or https://")]
     Scheme,
-    /// There is a path, a query or a user.
+    /// The URL contains a path, a query or user information.
     #[error("the URL must contain only a scheme, host and port")]
     Extra,
-    /// No host.
+    /// The host is missing.
     #[error("the host is missing")]
     Host,
-    /// No port, or not a number up to 65535.
+    /// The port is missing or not a number from 0 to 65535.
     #[error("the port is missing or is not a number from 0 to 65535")]
     Port,
-    /// `unix://` without the path of a file.
+    /// A `unix://` URL has no socket path.
     #[error("the socket path is missing after unix://")]
     Path,
 }
@@ -157,14 +157,14 @@ impl Url {
         })
     }
 
-    /// Returns true if the host means every address of the machine, so that other machines cannot dial it.
+    /// Returns true if the host is a wildcard address, which other machines cannot dial.
     pub fn is_wildcard(&self) -> bool {
         matches!(self.host.as_str(), "0.0.0.0" | "::")
     }
 }
 
-/// The URLs of a comma-separated list, each once, as typed except for blanks around it, the scheme's letter case and a `/` after the port.
-/// Invalid URLs stay in the list: [`Url::parse`] rejects them.
+/// Splits a comma-separated URL list, trimming whitespace and a `/` after the port, lowercasing schemes and removing
+/// duplicates. Invalid URLs are kept for [`Url::parse`] to reject.
 pub fn split_urls(text: &str) -> Vec<String> {
     let mut urls = Vec::new();
     for url in text.split(',').map(trimmed) {
@@ -175,7 +175,7 @@ pub fn split_urls(text: &str) -> Vec<String> {
     urls
 }
 
-/// See [`split_urls`].
+/// Normalizes one URL as described in [`split_urls`].
 pub fn trimmed(text: &str) -> String {
     let text = text.trim();
     match split_scheme(text) {
@@ -187,7 +187,7 @@ pub fn trimmed(text: &str) -> String {
     }
 }
 
-/// The scheme, which ignores letter case, and the text after its colon.
+/// Splits a URL into its case-insensitive scheme and the text after the colon.
 fn split_scheme(text: &str) -> Option<(&'static str, &str)> {
     let (scheme, rest) = text.trim().split_once(':')?;
     let known = ["http", "https", "unix", "unixs"]
@@ -286,7 +286,7 @@ mod tests {
     }
 
     proptest! {
-        /// A printed URL is parsed as the same URL, and no text makes the parser panic.
+        /// Also checks that the parser never panics.
         #[test]
         fn display_and_parse_round_trip(text in "(http://|HTTPS://|)[a-zA-Z0-9:./\\[\\]@-]{0,30}") {
             if let Ok(url) = Url::parse(&text) {

@@ -13,7 +13,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Starts at `delay_min`, and doubles.
+    /// Creates a backoff that starts at `delay_min` and doubles up to `delay_max`.
     pub fn new(delay_min: Duration, delay_max: Duration) -> Self {
         Self {
             delay: delay_min,
@@ -23,7 +23,7 @@ impl Backoff {
         }
     }
 
-    /// Grows by this percentage instead of doubling.
+    /// Sets the percentage by which the delay grows, instead of doubling.
     pub fn with_growth_percent(self, growth_percent: u32) -> Self {
         Self {
             growth_percent,
@@ -43,7 +43,7 @@ impl Backoff {
         delay
     }
 
-    /// Returns to the minimum, after a success.
+    /// Resets the delay to the minimum after a success.
     pub fn reset(&mut self) {
         self.delay = self.delay_min;
     }
@@ -67,7 +67,7 @@ mod tests {
         );
     }
 
-    /// Slower growth is exact to the nanosecond, because the simulator's timelines depend on every delay.
+    /// Delays must be exact to the nanosecond, because the simulator's timelines depend on them.
     #[test]
     fn fifty_percent_growth_rounds_down() {
         let (mut expected, delay_max) = (Duration::from_millis(50), Duration::from_secs(2));

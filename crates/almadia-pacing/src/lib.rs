@@ -1,4 +1,4 @@
-//! Decides when a request, a retry or a log message is due.
+//! Provides rate limiting, retry backoff and log throttling.
 //!
 //! The types are plain values. They never read a clock, sleep or draw random numbers: the caller passes the time.
 

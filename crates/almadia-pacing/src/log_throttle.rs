@@ -1,10 +1,10 @@
-//! Suppresses repeated log messages for a while.
+//! Rate-limits repeated log messages.
 
 use std::borrow::Borrow;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The same message is logged again after this time.
+/// Minimum interval between identical messages.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Tracks recently logged messages. A new message is never suppressed.
@@ -24,7 +24,7 @@ impl<M> LogThrottle<M> {
         }
     }
 
-    /// Whether the message should be logged now. If so, it counts as logged.
+    /// Returns whether the message should be logged now, and if so records it as logged.
     pub fn is_due<Q>(&mut self, message: &Q, now: Instant) -> bool
     where
         Q: PartialEq + ToOwned<Owned = M> + ?Sized,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A token bucket whose content is measured in the time that it takes to refill.
+/// A token bucket that measures its capacity and costs in refill time.
 ///
 /// At a rate of 100 a second, one token costs 10 ms, and a capacity of one second allows a burst of 100.
 #[derive(Clone, Copy, Debug)]
@@ -14,7 +14,7 @@ pub struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// A bucket that is full at `now`.
+    /// Creates a bucket that is full at `now`.
     pub fn full(capacity: Duration, now: Instant) -> Self {
         Self {
             capacity,
@@ -22,28 +22,28 @@ impl TokenBucket {
         }
     }
 
-    /// Whether the bucket has refilled, and so equals a new one.
+    /// Returns whether the bucket is full, and therefore equivalent to a new one.
     pub fn is_full(&self, now: Instant) -> bool {
         self.full_at <= now
     }
 
-    /// Whether `cost` can be taken without a debt.
+    /// Returns whether enough tokens are available for `cost`.
     pub fn has(&self, cost: Duration, now: Instant) -> bool {
         self.full_at.saturating_duration_since(now) + cost <= self.capacity
     }
 
-    /// Takes `cost`, going into debt if there are too few tokens.
+    /// Consumes `cost`. The balance becomes negative if there are too few tokens.
     pub fn take(&mut self, cost: Duration, now: Instant) {
         self.full_at = self.full_at.max(now) + cost;
     }
 
-    /// Takes `cost`, or all that is left if that is less.
+    /// Consumes `cost`, or all remaining tokens if there are too few.
     pub fn take_up_to(&mut self, cost: Duration, now: Instant) {
         self.take(cost, now);
         self.full_at = self.full_at.min(now + self.capacity);
     }
 
-    /// The time until the debt is paid.
+    /// Returns the time until the balance is no longer negative.
     pub fn debt(&self, now: Instant) -> Duration {
         self.full_at.saturating_duration_since(now + self.capacity)
     }
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn only_take_incurs_debt() {
+    fn take_can_overdraw_but_take_up_to_cannot() {
         let start = Instant::now();
         let [mut indebted, mut empty] = [TokenBucket::full(SECOND, start); 2];
         indebted.take(5 * SECOND, start);

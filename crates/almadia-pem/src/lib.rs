@@ -11,7 +11,7 @@ use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use std::fmt;
 
-/// As lenient as Go and OpenSSL: padding may be missing, and its unused bits may have any value.
+/// A decoder that accepts missing padding and nonzero trailing bits, for compatibility with Go and OpenSSL.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new()

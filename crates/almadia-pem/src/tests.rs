@@ -16,7 +16,6 @@ fn shown(text: impl AsRef<[u8]>) -> Result<Vec<(Label, String)>, PemError> {
         .collect())
 }
 
-/// No block may be lost to the changes that editors, shells and concatenation make to a file.
 #[test]
 fn reads_all_blocks_regardless_of_formatting() {
     let wanted = Ok(vec![

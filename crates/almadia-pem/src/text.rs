@@ -3,7 +3,7 @@
 /// The UTF-8 byte order mark, which may also appear in the middle of concatenated files.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Returns the text with `\n` as the only line end, and with escaped line ends replaced.
+/// Converts all line endings, including escaped ones, to `\n`.
 pub(crate) fn plain(file: &[u8]) -> Vec<u8> {
     let wide = wide(file);
     let file = wide.as_deref().unwrap_or(file);
@@ -26,7 +26,7 @@ pub(crate) fn plain(file: &[u8]) -> Vec<u8> {
     text
 }
 
-/// Decodes an escape sequence, however often it was escaped. Base64 has no backslash, so there is only one way to read it.
+/// Decodes an escape sequence with any number of backslashes. This is unambiguous because base64 has no backslash.
 fn escape<'a>(after: &'a [u8], text: &mut Vec<u8>) -> &'a [u8] {
     let slashes = after.iter().take_while(|byte| **byte == b'\\').count();
     let after = &after[slashes..];
@@ -47,7 +47,7 @@ fn escape<'a>(after: &'a [u8], text: &mut Vec<u8>) -> &'a [u8] {
     }
 }
 
-/// Converts UTF-16, as some Windows shells write files. Each character that is not ASCII becomes a question mark.
+/// Converts UTF-16, which some Windows shells write, to ASCII. Other characters become question marks.
 fn wide(file: &[u8]) -> Option<Vec<u8>> {
     let unit: fn([u8; 2]) -> u16 = match file {
         [0xff, 0xfe, ..] => u16::from_le_bytes,
@@ -81,7 +81,7 @@ pub(crate) fn is_comment(text: &[u8], at: usize) -> bool {
     line.starts_with(b"#") || line.starts_with(b";") || line.starts_with(b"//")
 }
 
-/// Whether text may precede a BEGIN: nothing, or the start of a value in JSON, YAML and environment files.
+/// Returns whether `before` may precede a BEGIN marker: it is empty or starts a JSON, YAML or environment file value.
 pub(crate) fn is_margin(before: &[u8]) -> bool {
     matches!(
         before.trim_ascii_end().last(),
@@ -89,7 +89,7 @@ pub(crate) fn is_margin(before: &[u8]) -> bool {
     )
 }
 
-/// The start of the line that contains a position.
+/// Returns the start offset of the line that contains `at`.
 pub(crate) fn line_start(text: &[u8], at: usize) -> usize {
     let newline = text[..at].iter().rposition(|byte| *byte == b'\n');
     newline.map_or(0, |newline| newline + 1)
@@ -103,7 +103,7 @@ pub(crate) fn find(text: &[u8], part: &[u8]) -> Option<usize> {
     text.windows(part.len()).position(|window| window == part)
 }
 
-/// Counts lines; positions must be passed in ascending order.
+/// Maps byte offsets to line numbers. Offsets must be passed in ascending order.
 #[derive(Default)]
 pub(crate) struct Lines {
     counted: usize,

@@ -8,15 +8,15 @@ pub struct ProtoFile {
     pub name: &'static str,
     /// The names of the files that this file imports.
     pub imports: &'static [&'static str],
-    /// The full names of its services.
+    /// The fully qualified service names.
     pub services: &'static [&'static str],
-    /// The full names of everything it declares, including services.
+    /// The fully qualified names of all declared symbols, including services.
     pub symbols: &'static [&'static str],
     /// An encoded `google.protobuf.FileDescriptorProto`.
     pub bytes: &'static [u8],
 }
 
-/// All protocol files, each after the files that it imports.
+/// All protocol files, in dependency order.
 pub static FILES: &[ProtoFile] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
 /// All services with their methods. Each method has a name and a type, spelled as in Go's gRPC metrics.

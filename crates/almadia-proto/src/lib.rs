@@ -25,10 +25,10 @@ macro_rules! message {
 /// The etcd release whose API Almadia implements.
 pub const API_VERSION: &str = "3.7.1";
 
-/// Metadata of a request for a snapshot: the client will call `ReportBackup`.
+/// Snapshot request metadata key indicating that the client will call `ReportBackup`.
 pub const BACKUP_JOB: &str = "almadia-backup-job";
 
-/// Metadata of the response with a snapshot: why it may lack acknowledged writes.
+/// Snapshot response metadata key whose value explains why the snapshot may lack acknowledged writes.
 pub const SNAPSHOT_WARNING: &str = "almadia-snapshot-warning";
 
 /// The KV, Watch, Lease, Cluster, Maintenance and Auth services.
@@ -43,7 +43,7 @@ pub mod mvccpb {
     tonic::include_proto!("mvccpb");
 }
 
-/// Users, roles, permissions.
+/// Messages for users, roles and permissions.
 #[allow(missing_docs, clippy::all)]
 pub mod authpb {
     tonic::include_proto!("authpb");
@@ -75,9 +75,9 @@ pub mod grpc_reflection_v1 {
 
 pub use almadia::v1 as almadia_v1;
 
-/// Nested like the package's name, because the generated code refers to `mvccpb` by a relative path.
+/// Mirrors the protobuf package hierarchy, because the generated code refers to `mvccpb` by a relative path.
 mod almadia {
-    /// Almadia's own services beyond etcd's.
+    /// Almadia's extensions to the etcd API.
     #[allow(missing_docs, clippy::all)]
     pub mod v1 {
         tonic::include_proto!("almadia.v1");

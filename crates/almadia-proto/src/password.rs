@@ -1,7 +1,7 @@
 //! Parses password files, for both the server and the client.
 
-/// bcrypt ignores bytes beyond this. Longer passwords are rejected when they are set, as in etcd, and truncated when
-/// they are checked.
+/// Maximum password length that bcrypt supports. As in etcd, longer passwords are rejected when set. They are truncated
+/// when verified.
 pub const PASSWORD_BYTES_MAX: usize = 72;
 
 /// Extracts the password from a file's content, stripping a byte order mark and the line ending.

@@ -5,7 +5,7 @@ use crate::almadia_v1::{Priority, Quota};
 /// The default of the API server's `--etcd-prefix`.
 pub const KUBERNETES_PREFIX: &str = "/registry";
 
-/// About half a million events, which expire after an hour by default.
+/// Size quota for Kubernetes events. It fits about half a million, which expire after an hour by default.
 const EVENT_BYTES_MAX: u64 = 512 << 20;
 
 /// Returns the named preset with its default prefix.
@@ -19,7 +19,7 @@ pub fn named(name: &str) -> Result<Vec<Quota>, &'static str> {
     }
 }
 
-/// The quotas for an API server with this `--etcd-prefix`. As there, slashes around the prefix make no difference.
+/// Returns the quotas for an API server's `--etcd-prefix`. Surrounding slashes are ignored, as in the API server.
 pub fn kubernetes(etcd_prefix: &str) -> Vec<Quota> {
     let segments = etcd_prefix.split('/').filter(|segment| !segment.is_empty());
     let root: String = segments.flat_map(|segment| ["/", segment]).collect();

@@ -1,9 +1,9 @@
-//! Formats messages about users for logs, without their passwords and tokens.
+//! Redacts passwords and tokens in the `Debug` output of authentication messages.
 
 use crate::{authpb, etcdserverpb as pb};
 use std::fmt;
 
-/// The fields that may be shown; a new one is hidden until it is added here.
+/// Implements `Debug` with an allowlist of fields, so that new fields are hidden by default.
 macro_rules! show_only {
     ($($message:path { $($field:ident),* })*) => {$(
         impl fmt::Debug for $message {

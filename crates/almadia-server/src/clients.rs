@@ -61,7 +61,7 @@ pub struct ClientListener {
     accepting: JoinSet<()>,
 }
 
-/// A client's connection. Counts against the bound until it is dropped.
+/// A client connection, which counts toward the connection limit until dropped.
 #[derive(Debug)]
 pub struct ClientStream {
     stream: Transport,
@@ -179,8 +179,8 @@ impl ClientListener {
     }
 }
 
-/// The aborted tasks close their sockets only when they are next polled. A client that reconnects before that, after a GOAWAY, would
-/// enter the backlog, send its request and then get a reset, which leaves the outcome of a write unknown.
+/// Stops listening immediately, because aborted tasks close their sockets only when next polled. A client reconnecting
+/// after a GOAWAY could otherwise enter the backlog, send a write and be reset, leaving the outcome unknown.
 impl Drop for ClientListener {
     fn drop(&mut self) {
         self.sockets.iter().for_each(|socket| socket.stop());
@@ -211,7 +211,7 @@ struct IncomingConnection {
     permit: OwnedSemaphorePermit,
 }
 
-/// Accepts the clients of one listening socket.
+/// Accepts client connections on one listening socket.
 #[derive(Clone)]
 struct ClientAcceptor {
     permits: Arc<Semaphore>,
@@ -259,7 +259,7 @@ impl ClientAcceptor {
         self.give.send(stream).await.is_ok()
     }
 
-    /// Detects TLS from the client's first byte, which no plaintext request shares with a TLS handshake.
+    /// Distinguishes TLS from plaintext by the first byte that the client sends.
     async fn tell_apart(self, tls: Arc<Acceptor>, comer: IncomingConnection) {
         match timeout(HANDSHAKE_MAX, comer.socket.peek()).await {
             Ok(Ok(Some(TLS_HANDSHAKE))) => self.shake_hands(tls, comer).await,

@@ -32,7 +32,7 @@ use urls::FlagUrls;
 /// Maximum number of initial members. More would slow down writes without making them safer.
 pub const INITIAL_MEMBERS_MAX: usize = MEMBERS_MAX as usize;
 
-/// etcd's limit of `--election-timeout`.
+/// Maximum `--election-timeout`, as in etcd.
 pub const ELECTION_MS_MAX: u64 = 50_000;
 
 /// All settings of a server. The defaults are etcd's.
@@ -133,7 +133,7 @@ pub struct CheckedConfig {
     pub(crate) is_read_replica: bool,
     pub(crate) wal_dir: Option<PathBuf>,
     pub(crate) cluster_version_max: ClusterVersion,
-    /// `--name`, where DNS discovery has replaced the name in `config`.
+    /// The original `--name`, if DNS discovery has replaced the name in `config`.
     pub(crate) published_name: Option<String>,
 }
 
@@ -181,21 +181,21 @@ impl CheckedConfig {
         self
     }
 
-    /// Sets `--wal-dir`: a new member keeps its WAL there.
+    /// Sets `--wal-dir`: the directory in which a new member creates its WAL.
     #[must_use]
     pub fn with_wal_dir(mut self, path: Option<PathBuf>) -> Self {
         self.wal_dir = path;
         self
     }
 
-    /// Sets the request to recover from a lost quorum.
+    /// Sets `--force-new-cluster`, which recovers from a lost quorum.
     #[must_use]
     pub fn with_force_new_cluster(mut self, force: ForceNewCluster) -> Self {
         self.force_new_cluster = force;
         self
     }
 
-    /// Warnings about certificates and advertised addresses, one line each.
+    /// Returns one-line warnings about certificates and advertised addresses.
     pub fn warnings(&self) -> Vec<String> {
         [
             self.urls.tls_warnings(&self.config.tls),
@@ -260,7 +260,7 @@ pub enum ConfigError {
         /// The member's name.
         name: String,
     },
-    /// Too many members.
+    /// `--initial-cluster` lists too many members.
     #[error(
         "--initial-cluster lists {count} members, but a cluster can be bootstrapped with at most {INITIAL_MEMBERS_MAX}"
     )]
@@ -281,9 +281,9 @@ pub enum ConfigError {
     OwnUrls {
         /// The member's name.
         name: String,
-        /// The value in the list.
+        /// The URLs in `--initial-cluster`.
         listed: String,
-        /// The value of the flag.
+        /// The URLs in `--initial-advertise-peer-urls`.
         advertised: String,
     },
     /// The member's ordinal or the cluster size is invalid.
@@ -413,7 +413,7 @@ impl ServerConfig {
         Ok(listed)
     }
 
-    /// Replaces an outdated list by this member and, if they are valid, the others in it. Returns the URLs that were kept.
+    /// Updates this member's entry in an outdated list, dropping the others if invalid. Returns the remaining URLs.
     fn set_initial_cluster_aside(&mut self, own: &OwnUrls) -> Vec<FlagUrls> {
         self.initial_cluster = first_start::corrected_list(self);
         self.check_initial_cluster(own).unwrap_or_else(|_| {

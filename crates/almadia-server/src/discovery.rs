@@ -1,7 +1,7 @@
-//! Finds the first members of a cluster in DNS SRV records: `--discovery-srv`.
+//! Discovers the initial cluster members through DNS SRV records (`--discovery-srv`).
 //!
-//! The records have no member names, but a bootstrap needs a list of names that is the same on all members. So members call each other
-//! `HOST:PORT` in the peer protocol, and each publishes its `--name` once it runs. A member that has a cluster never asks DNS.
+//! SRV records lack member names, but bootstrap needs the same name list everywhere. The peer protocol therefore uses
+//! `HOST:PORT`, and each member publishes its `--name` after startup. Existing cluster members skip discovery.
 
 mod dns;
 #[cfg(test)]
@@ -39,10 +39,10 @@ pub enum DiscoveryError {
         /// The error from the last name server.
         reason: String,
     },
-    /// The names have no SRV records.
+    /// No SRV records exist for the queried names.
     #[error("--discovery-srv: found no SRV records for {0}; check the domain and its DNS records")]
     NoRecords(String),
-    /// This member must be in the records exactly once.
+    /// The records do not contain this member exactly once.
     #[error(
         "--discovery-srv: {count} of the SRV records ({found}) match --initial-advertise-peer-urls {advertised}; exactly one record must have the same scheme, port and address"
     )]
@@ -54,7 +54,7 @@ pub enum DiscoveryError {
         /// This member's peer URLs.
         advertised: String,
     },
-    /// With the public CAs, a forged record could name any host that has a certificate.
+    /// A target is outside the domain. With public CAs, a forged record could point to any host with a certificate.
     #[error(
         "--discovery-srv: the SRV target {0} is outside the domain; set --peer-trusted-ca-file to allow such targets"
     )]
@@ -65,10 +65,10 @@ pub enum DiscoveryError {
 }
 
 impl SrvDiscovery {
-    /// Replaces the list of members in the settings by the one in DNS. Blocks.
+    /// Replaces the configured member list with the one from DNS. This call blocks.
     ///
     /// # Errors
-    /// [`DiscoveryError`]; as with etcd, the process should end, and its supervisor try again.
+    /// [`DiscoveryError`]. As in etcd, the process should then exit and be restarted by its supervisor.
     pub fn apply(&self, checked: &mut CheckedConfig) -> Result<(), DiscoveryError> {
         let config = &mut checked.config;
         let published_name = config.name.clone();
@@ -122,7 +122,7 @@ impl SrvDiscovery {
         Ok(())
     }
 
-    /// The peer URLs in the records of both services, each once.
+    /// Returns the distinct peer URLs from the TLS and plaintext SRV records.
     fn look_up(&self) -> Result<Vec<Url>, DiscoveryError> {
         let resolver = self.resolver.map_or_else(Resolver::of_system, Resolver::at);
         let suffix = self
@@ -167,7 +167,7 @@ impl SrvDiscovery {
     }
 }
 
-/// The record with one of this member's URLs; without one, the record that resolves to the same address.
+/// Finds this member's record by advertised URL, falling back to a comparison of resolved addresses.
 fn own_record<'a>(urls: &'a [Url], advertised: &[String]) -> Result<&'a Url, DiscoveryError> {
     let own: Vec<Url> = advertised
         .iter()

@@ -11,7 +11,7 @@ use almadia_net::url::Url;
 use std::collections::BTreeSet;
 use tracing::warn;
 
-/// The warning about a list of members that is out of date.
+/// The warning logged when an outdated `--initial-cluster` is ignored.
 pub(crate) const SET_ASIDE: &str = "ignoring --initial-cluster: this member already belongs to a cluster and uses \
     the stored membership";
 
@@ -35,7 +35,7 @@ pub(crate) fn is_over(config: &ServerConfig) -> bool {
     almadia_data_dir::needs_import(&config.data_dir) || identity(config).is_some()
 }
 
-/// The identity that the member will start with, if it belongs to a cluster.
+/// Returns the member's stored identity if it already belongs to a cluster.
 pub(crate) fn identity(config: &ServerConfig) -> Option<Identity> {
     let bytes = std::fs::read(almadia_data_dir::identity_file(
         &config.data_dir,
@@ -59,7 +59,7 @@ pub(crate) fn corrected_list(config: &ServerConfig) -> Vec<InitialPeer> {
     std::iter::once(own).chain(others.cloned()).collect()
 }
 
-/// Warns when a member advertises other peer URLs than its cluster has for it.
+/// Warns if the advertised peer URLs differ from those registered in the cluster.
 pub(crate) async fn compare(member: Member, advertised: Vec<String>) {
     if member.recovered().await.is_err() {
         return;
@@ -78,8 +78,8 @@ pub(crate) async fn compare(member: Member, advertised: Vec<String>) {
     }
 }
 
-/// Warns when a member that began as a cluster of one is still alone, although its list names others. A restore without
-/// `--initial-cluster` gives such a member, and it accepts writes that the others never see.
+/// Warns if a member that started as a single-member cluster is still alone although `--initial-cluster` lists others.
+/// This happens after a restore without that flag, and the member then accepts writes that the others never see.
 pub(crate) async fn warn_if_alone(member: Member, config: ServerConfig) {
     let names = config.initial_cluster.iter().map(|peer| peer.name.as_str());
     let others: Vec<&str> = names.filter(|name| *name != config.name).collect();
@@ -132,7 +132,7 @@ mod tests {
         directory
     }
 
-    /// The list may name the member as it was called before, or not at all, or at another address.
+    /// The list may omit the member, or contain an outdated name or address for it.
     #[test]
     fn existing_member_ignores_initial_cluster() {
         let directory = made(7);

@@ -1,6 +1,6 @@
 //! Sends requests to the Kubernetes API with the pod's token.
 //!
-//! Each request has a connection of its own.
+//! Each request uses a separate connection.
 
 #[cfg(test)]
 pub(crate) mod stub;
@@ -30,7 +30,7 @@ pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Maximum size of an object or watch event.
 const OBJECT_BYTES_MAX: usize = 1024 * 1024;
 
-/// The permission that a request needs, for the message when it is missing.
+/// The RBAC permission that a request requires, reported when access is denied.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RbacPermission {
     /// The RBAC verbs, as written in a Role.
@@ -48,13 +48,13 @@ pub(crate) struct ApiConnection {
 }
 
 impl ApiConnection {
-    /// Gets the object at a path.
+    /// Sends a GET request for `path`.
     pub(crate) async fn get(object: &ApiObject, right: RbacPermission, path: &str) -> Result<Self, String> {
         let request = Request::get(path).body(String::new());
         Self::open(object, right, request).await
     }
 
-    /// Merges this JSON into the object at a path.
+    /// Sends a JSON merge patch for the object at `path`.
     pub(crate) async fn patch(
         object: &ApiObject,
         right: RbacPermission,
@@ -143,7 +143,7 @@ impl ApiConnection {
         Ok(std::mem::take(&mut self.read))
     }
 
-    /// Reads the next line; `None` at the end.
+    /// Reads the next line, or returns `None` at the end of the body.
     pub(crate) async fn line(&mut self) -> Result<Option<Vec<u8>>, String> {
         loop {
             if let Some(end) = self.read.iter().position(|byte| *byte == b'\n') {
@@ -176,7 +176,7 @@ impl ApiConnection {
     }
 }
 
-/// Reads the token each time: Kubernetes replaces it before it expires.
+/// Reads the service account token. It is not cached, because Kubernetes rotates it.
 fn read_token(account: &Path) -> Result<String, String> {
     let path = account.join("token");
     let token = std::fs::read_to_string(&path);

@@ -1,8 +1,8 @@
-//! Labels this member's own pod while the member leads (`--leader-label`).
+//! Labels this member's pod while it is the leader (`--leader-label`).
 //!
-//! A Service can select the label. It decides nothing, and no task waits for it: while the API is unreachable, the label stays as it is and
-//! is corrected later. Two pods can have it for a moment, since the old leader removes its own only when it notices the change; and longer
-//! if the old leader cannot reach the API. Clients that reach the wrong member are served all the same.
+//! The label is a routing hint for Services, and nothing blocks on it. While the API is unreachable, the label stays
+//! stale. Two pods may have it until the old leader notices the change and can reach the API. Clients that are routed
+//! to a follower are still served.
 
 use crate::config::ApiObject;
 use crate::kubernetes::{ANSWER_MAX, ApiConnection, RbacPermission};
@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 /// The label key. Its value is `true`.
 const LEADER_LABEL: &str = "almadia/leader";
 
-/// The permission that the pod's account needs.
+/// The RBAC permission that the pod's service account requires.
 const RIGHT: RbacPermission = RbacPermission {
     verbs: "patch",
     kind: "Pod",
@@ -28,7 +28,7 @@ const TICK: Duration = Duration::from_millis(250);
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Keeps the label correct until it is dropped. It begins by removing a label that the container's predecessor may have left.
+/// Spawns a task that keeps the label up to date until dropped. It first removes any label left by an earlier process.
 pub(crate) fn keep(pod: ApiObject, member: &Member) -> JoinSet<()> {
     let member = member.clone();
     // Require confirmed leadership, or a partitioned member would keep the label.

@@ -1,8 +1,8 @@
 //! Runs a member on real sockets, disks, clocks and randomness.
 //!
-//! It carries `almadia-member` and decides nothing itself. It knows no client protocol either: the program puts the client services on top
-//! of what [`run_from_start`] returns. Reading order: `config` (the settings of a server), `server` (the order of a start and a stop), `peers` (the
-//! transport between members), `clients`.
+//! This crate provides the I/O for `almadia-member`, and has no cluster logic or client protocol. The binary adds the
+//! client services through [`run_from_start`]. Reading order: `config` (settings), `server` (startup and shutdown),
+//! `peers` (transport between members), `clients`.
 
 pub mod clients;
 pub mod config;

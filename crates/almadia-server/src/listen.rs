@@ -23,7 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tracing::warn;
 
-/// The pause after a failed accept (no file descriptors left): other connections need a moment to close theirs.
+/// Delay after a failed accept, which gives other connections time to release file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// An error from opening a listener.
@@ -42,7 +42,7 @@ pub enum ListenError {
     Bind {
         /// The URL that could not be bound.
         url: String,
-        /// The system's error.
+        /// The underlying I/O error.
         cause: io::Error,
     },
     /// The URL requires TLS, but no certificate is configured.
@@ -106,7 +106,7 @@ enum ListenSocket {
     Unix(UnixListener, RemoveOnDrop),
 }
 
-/// Removes a socket's file when its listener is gone.
+/// Removes a Unix socket file when dropped.
 #[derive(Debug)]
 struct RemoveOnDrop(PathBuf);
 
@@ -163,7 +163,7 @@ fn is_same_place(one: &ClientUrl, other: &ClientUrl) -> bool {
     }
 }
 
-/// A wildcard leaves the other address family to the other hosts that `urls` name for its port.
+/// Chooses the address families for a wildcard: both, unless another host in `urls` uses the same port.
 fn families(url: &Url, urls: &[ConfiguredUrl]) -> Families {
     let shares_port = |other: &ConfiguredUrl| matches!(&other.url, ClientUrl::Net(other) if other.port == url.port && other.host != url.host);
     if url.port != 0 && urls.iter().any(shares_port) {
@@ -201,7 +201,7 @@ async fn bind_net(text: &str, url: &Url, families: Families) -> Result<Vec<Bound
     Ok(listeners)
 }
 
-/// Resolves a host in bounded time: a resolver that does not answer would delay the start for too long.
+/// Resolves a host with a timeout, so that an unresponsive resolver cannot stall startup.
 async fn resolve(url: &Url) -> io::Result<Vec<SocketAddr>> {
     let found = timeout(RESOLVE_MAX, SystemResolver.resolve(&url.host, url.port)).await;
     let reason = match found {
@@ -215,7 +215,7 @@ async fn resolve(url: &Url) -> io::Result<Vec<SocketAddr>> {
     )))
 }
 
-/// Replaces the socket file of a killed process, but neither one with a running listener nor any other file.
+/// Binds a Unix socket, replacing a stale socket file. Fails if the socket is in use or the path is not a socket.
 fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     match std::fs::symlink_metadata(path) {
         Ok(metadata) if metadata.file_type().is_socket() => match BlockingUnixStream::connect(path) {
@@ -242,7 +242,7 @@ fn bind_unix(path: &Path) -> io::Result<UnixListener> {
 }
 
 impl BoundListener {
-    /// The bound address; a unix socket has none.
+    /// Returns the bound address, or `None` for a Unix socket.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         match &self.place {
             ListenSocket::Tcp(_, address) => Some(*address),
@@ -250,7 +250,7 @@ impl BoundListener {
         }
     }
 
-    /// The listener as URLs, with the port that the system chose: one URL, or `http://` and `https://` if both are spoken.
+    /// Returns one URL for each scheme that the listener accepts, with the port that was actually bound.
     pub(crate) fn urls(&self) -> Vec<String> {
         let (schemes, place) = match &self.place {
             ListenSocket::Tcp(_, address) => (["http", "https"], address.to_string()),
@@ -307,7 +307,6 @@ async fn wait_out(error: &io::Error) {
     tokio::time::sleep(ACCEPT_PAUSE).await;
 }
 
-/// The bound addresses.
 pub(crate) fn addresses(listeners: &[BoundListener]) -> Vec<SocketAddr> {
     listeners.iter().filter_map(BoundListener::address).collect()
 }

@@ -1,6 +1,6 @@
 //! Shares one log throttle among the tasks of a listener or dialer.
 //!
-//! A refused peer returns twenty times a second, and so may a misconfigured client.
+//! A rejected peer reconnects twenty times a second, and a misconfigured client may do the same.
 
 use almadia_pacing::LogThrottle;
 use std::sync::Mutex;

@@ -1,6 +1,6 @@
-//! Reads this process's memory limit and use from `/proc` and `/sys/fs/cgroup`.
+//! Reads this process's memory limit and usage from `/proc` and `/sys/fs/cgroup`.
 //!
-//! The store evicts to stay within its budget; the member refuses puts when the process is near the limit all the same.
+//! The store evicts records to stay within its budget. If the process still nears its limit, the member rejects puts.
 
 use almadia_member::MemoryBudget;
 use almadia_store::PagingBudget;
@@ -17,9 +17,9 @@ const SHARE_PERCENT: u64 = 60;
 /// Polling interval for memory usage and limit, because Kubernetes can resize a running pod.
 const LIMIT_PAUSE: Duration = Duration::from_secs(1);
 
-/// The store's budget, and the limit of the process.
+/// The store's memory budget and the process memory limit.
 pub(crate) struct Budgets {
-    /// `--memory-budget-bytes`: `None` for the default share, 0 for no bound.
+    /// `--memory-budget-bytes`: `None` selects the default percentage, and 0 means unlimited.
     asked_bytes: Option<u64>,
     /// The process memory limit, or `u64::MAX` if the system reports none.
     limit_bytes: AtomicU64,
@@ -27,7 +27,7 @@ pub(crate) struct Budgets {
 }
 
 impl Budgets {
-    /// Reads the limit, and follows it on the current runtime for as long as the result or [`Budgets::of_process`] lives.
+    /// Reads the memory limit, and polls it on the current runtime while the result or [`Budgets::of_process`] is held.
     pub(crate) fn follow(asked_bytes: Option<u64>) -> Arc<Self> {
         let budgets = Self::read(asked_bytes, Path::new("/"));
         let weak = Arc::downgrade(&budgets);
@@ -48,7 +48,7 @@ impl Budgets {
         budgets
     }
 
-    /// The limit at the start. After a change the use is scaled, so that it is the right share of that number.
+    /// Returns a budget fixed at the initial limit. If the limit changes, the reported usage is scaled to compensate.
     pub(crate) fn of_process(self: Arc<Self>) -> Option<MemoryBudget> {
         let bytes_max = self.limit_bytes.load(Ordering::Relaxed);
         (bytes_max < u64::MAX && self.asked_bytes != Some(0)).then(|| MemoryBudget {
@@ -77,7 +77,7 @@ impl Budgets {
         Arc::new(budgets)
     }
 
-    /// Returns the limit if it has changed.
+    /// Re-reads the memory limit and returns it if it has changed.
     fn refresh(&self, root: &Path) -> Option<u64> {
         let limit = available_bytes(root)?;
         if self.asked_bytes.is_none() {
@@ -87,7 +87,7 @@ impl Budgets {
     }
 }
 
-/// Hands the other tasks of this thread to another thread while `work` runs.
+/// Runs blocking `work` after moving this worker thread's other tasks to another thread.
 fn wait_for_disk(work: &mut dyn FnMut()) {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
@@ -100,7 +100,7 @@ fn resident_bytes() -> Option<u64> {
     bytes_after("VmRSS:", &std::fs::read_to_string("/proc/self/status").ok()?)
 }
 
-/// The machine's memory, or less if a control group of this process (below `root`) has a limit.
+/// Returns the minimum of physical memory and this process's cgroup limits, reading the files under `root`.
 fn available_bytes(root: &Path) -> Option<u64> {
     let read = |path: &str| std::fs::read_to_string(root.join(path)).ok();
     let machine = bytes_after("MemTotal:", &read("proc/meminfo")?)?;
@@ -110,15 +110,15 @@ fn available_bytes(root: &Path) -> Option<u64> {
     Some(bounds.fold(machine, u64::min))
 }
 
-/// The amount on the line that begins with `name`; the kernel writes it in KiB.
+/// Parses the KiB value on the line that starts with `name`, and returns it in bytes.
 fn bytes_after(name: &str, text: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = line.split_ascii_whitespace().next()?.parse().ok()?;
     Some(kibibytes * 1024)
 }
 
-/// The files with the limits of the groups in `/proc/self/cgroup` and of the groups above them. A file that says "max", or is missing, sets
-/// no limit.
+/// Returns the memory limit files of the cgroups in `/proc/self/cgroup` and their ancestors. A file that is missing or
+/// contains "max" sets no limit.
 fn bound_files(groups: &str) -> Vec<String> {
     let mut files = Vec::new();
     for line in groups.lines() {

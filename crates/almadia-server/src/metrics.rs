@@ -1,4 +1,4 @@
-//! Measures syncs of the log, traffic with peers, and how long certificates are valid.
+//! Collects metrics for WAL latency, peer traffic and certificate expiry.
 
 use crate::config::ServerConfig;
 use almadia_command::MemberId;
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 const CERTIFICATES_KEPT: Duration = Duration::from_secs(30);
 
 metrics! {
-    /// Durations of the log's writes and syncs. Clones share them.
+    /// WAL write and sync latencies. Clones share their state.
     #[derive(Clone, Debug)]
     pub struct LogTimes {
         pub writes: Histogram = Histogram::of_disk()
@@ -27,7 +27,7 @@ metrics! {
 }
 
 metrics! {
-    /// Connections of the peer port that have not identified themselves.
+    /// Counters for peer connections that have not completed the handshake.
     #[derive(Debug)]
     pub struct UnidentifiedConnections {
         pub open: Gauge
@@ -37,11 +37,11 @@ metrics! {
     }
 }
 
-/// Metrics of the disks, sockets and certificates below a member, with its own [`LogTimes`]. Clones share them.
+/// A member's disk, network and certificate metrics, including [`LogTimes`]. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct ServerMetrics {
     log: LogTimes,
-    /// Traffic with peers.
+    /// Peer traffic counters.
     pub traffic: Traffic,
     certificates: Arc<Certificates>,
 }
@@ -53,22 +53,21 @@ pub use ServerMetrics as BodyVitals;
 /// The purpose and expiry of each certificate, in Unix seconds.
 pub type CertificateExpiries = Vec<(&'static str, i64)>;
 
-/// Traffic of the peer port. Clones share it.
+/// Traffic counters for all peers. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct Traffic {
     peers: Arc<Mutex<BTreeMap<MemberId, Arc<PeerTraffic>>>>,
-    /// Connections that have not identified themselves.
     pub strangers: Arc<UnidentifiedConnections>,
 }
 
-/// A connection that has not identified itself. It counts as rejected if it is dropped before that.
+/// A guard for a connection during its handshake. Dropping it before the peer is identified counts as a rejection.
 #[derive(Debug)]
 pub(crate) struct UnidentifiedConnection {
     all: Arc<UnidentifiedConnections>,
     is_peer: bool,
 }
 
-/// Bytes to and from one peer.
+/// Byte and connection counters for one peer.
 #[derive(Debug, Default)]
 pub struct PeerTraffic {
     /// Frame bytes sent.
@@ -77,7 +76,7 @@ pub struct PeerTraffic {
     pub received: AtomicU64,
     /// The number of open connections.
     pub open: AtomicU64,
-    /// The number of times that the last connection was closed.
+    /// The number of times that the open connection count dropped to zero.
     pub disconnected: AtomicU64,
 }
 
@@ -98,7 +97,7 @@ impl Traffic {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts a connection from a peer that is not known yet.
+    /// Records a new connection whose peer is not identified yet.
     pub(crate) fn stranger(&self) -> UnidentifiedConnection {
         self.strangers.open.inc();
         UnidentifiedConnection {
@@ -107,13 +106,13 @@ impl Traffic {
         }
     }
 
-    /// The traffic with each peer.
+    /// Returns the traffic counters of each peer.
     pub fn read(&self) -> Vec<(MemberId, Arc<PeerTraffic>)> {
         let peers = self.peers();
         peers.iter().map(|(id, traffic)| (*id, traffic.clone())).collect()
     }
 
-    /// Counts a connection with this peer.
+    /// Records an open connection to `peer`.
     pub(crate) fn connect(&self, peer: MemberId) -> ConnectionGuard {
         let traffic = self.peers().entry(peer).or_default().clone();
         traffic.open.fetch_add(1, Ordering::Relaxed);
@@ -232,7 +231,7 @@ impl ServerMetrics {
     }
 }
 
-/// Times the log's writes and syncs, on the log's own thread.
+/// Measures write and sync latency on the WAL thread.
 pub(crate) struct LogTimer {
     times: LogTimes,
     begun: Option<Instant>,
@@ -308,7 +307,7 @@ mod tests {
         );
     }
 
-    /// An expired CA fires the alert too, unless its successor is in the same file.
+    /// An expired CA also triggers the expiry alert, unless the file contains a newer CA.
     #[test]
     fn ca_file_reports_latest_expiry() {
         let directory = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! Connects members: one TCP connection per lane and peer, a handshake, then frames.
+//! Implements the peer transport, with one framed TCP connection per lane and peer.
 //!
 //! The transport identifies the remote member, and treats frames after the handshake as opaque.
 //! `docs/internals/peers.md` lists its guarantees.
@@ -78,18 +78,18 @@ impl PeerIsolation {
     }
 }
 
-/// This member as its peers see it: its identity, its isolation, its traffic and its reverse connections. Clones share them.
+/// Local transport state: identity, isolation, traffic counters and reverse connections. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct LocalPeer {
     identity: PeerIdentity,
-    /// The member must join an existing cluster, whatever that cluster's token is.
+    /// Whether the member must join an existing cluster, regardless of its token.
     joins: bool,
     cut: watch::Sender<PeerIsolation>,
     traffic: Traffic,
     reverse: Arc<ReverseConnections>,
     process: PeerProcess,
     processes: Arc<ProcessTable>,
-    /// The refusal of a peer that has found this process to be a duplicate.
+    /// The rejection message from a peer that identified this process as a duplicate.
     duplicate_refusal: Arc<SetOnce<String>>,
 }
 
@@ -160,17 +160,17 @@ impl LocalPeer {
         }
     }
 
-    /// The current isolation.
+    /// Returns the peers from which this member is isolated.
     pub fn cut(&self) -> PeerIsolation {
         self.cut.borrow().clone()
     }
 
-    /// Bytes to and from each peer.
+    /// Returns the per-peer traffic counters.
     pub fn traffic(&self) -> &Traffic {
         &self.traffic
     }
 
-    /// Subscribes to the isolation.
+    /// Subscribes to changes of the isolation state.
     pub fn cuts(&self) -> watch::Receiver<PeerIsolation> {
         self.cut.subscribe()
     }

@@ -1,4 +1,4 @@
-//! Names of earlier releases, kept for programs written against them.
+//! Keeps the names from earlier releases for backward compatibility.
 
 pub use crate::config::TargetSizeSource as WishedSource;
 pub use crate::peers::{LocalPeer as Who, PeerIsolation as Cut};
@@ -8,12 +8,12 @@ pub use almadia_data_dir::rng as chance;
 pub use almadia_identity::NOT_YET;
 pub use almadia_net::url;
 
-/// Now `almadia_data_dir`.
+/// Moved to `almadia_data_dir`.
 pub mod data_dir {
     pub use almadia_data_dir::{import, needs_import, restore};
 }
 
-/// Now `almadia_net::tls`.
+/// Moved to `almadia_net::tls`.
 pub mod tls {
     pub use almadia_net::tls::{
         AcceptedStream as Handshaken, Acceptor, CipherSuite, ClientFiles, Connector, FileError,
@@ -34,17 +34,17 @@ use std::pin::Pin;
 
 #[doc(hidden)]
 impl ServerConfig {
-    /// [`ServerConfig::check`] without its result.
+    /// Like [`ServerConfig::check`], but discards the validated configuration.
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.check().map(drop)
     }
 
-    /// The warnings of a checked configuration about certificates.
+    /// Returns the certificate warnings for a valid configuration.
     pub fn tls_warnings(&self) -> Vec<String> {
         OwnUrls::parse(self).map_or_else(|_| self.tls.warnings(), |urls| urls.tls_warnings(&self.tls))
     }
 
-    /// The warnings of a checked configuration about advertised addresses.
+    /// Returns the advertised address warnings for a valid configuration.
     pub fn address_warnings(&self) -> Vec<String> {
         OwnUrls::parse(self).map_or_else(|_| Vec::new(), |urls| urls.address_warnings())
     }
@@ -58,7 +58,7 @@ pub struct Serving {
     pub clients: ClientListener,
     /// The handle for isolating the member from its peers.
     pub who: LocalPeer,
-    /// The metrics of the layers below the member.
+    /// The disk, network and certificate metrics.
     pub vitals: ServerMetrics,
     /// The shutdown signal.
     pub stop: Stop,
@@ -67,7 +67,7 @@ pub struct Serving {
 /// A callback that serves clients. It is boxed so that the server is compiled in this crate rather than the caller's.
 pub type Serve<'a> = Box<dyn FnOnce(Serving) -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a>;
 
-/// [`run_from_start`] for a program that serves no clients before the member has started.
+/// Like [`run_from_start`], but serves clients only after the member has started.
 ///
 /// # Errors
 /// [`ServerError`].

@@ -33,8 +33,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tracing::warn;
 
-/// Threads of the runtime for peers and consensus. It must be one: with two, a replication stream of openraft 0.10.0-alpha.37 can
-/// send a later leader's commit index under its own vote (`docs/internals/consensus.md`).
+/// Thread count of the peer and consensus runtime. It must be 1: with more, a replication stream of openraft
+/// 0.10.0-alpha.37 can send a later leader's commit index under its own vote (`docs/internals/consensus.md`).
 const PEER_THREADS: usize = 1;
 
 /// Maximum number of concurrent connections on the metrics listener.
@@ -71,7 +71,7 @@ pub enum ServerError {
     /// The member cannot bootstrap or join a cluster.
     #[error(transparent)]
     Founding(#[from] BootstrapError),
-    /// The keys alone take more than the memory budget.
+    /// The keys alone exceed the memory budget.
     #[error("{0}")]
     BudgetTooSmall(String),
     /// The log cannot be read.
@@ -80,7 +80,7 @@ pub enum ServerError {
     /// The store exists, but the WAL is missing.
     #[error("{}", NodeError::LogMissing { store: store.clone() })]
     LogMissing {
-        /// The evidence that there was a log.
+        /// A description of the store data that shows that a WAL existed.
         store: String,
     },
     /// The store cannot be read.
@@ -150,16 +150,16 @@ pub struct Server {
     _wal_dir: Option<WalDirectory>,
 }
 
-/// Checks a configuration and runs a server with it, see [`run_checked`].
+/// Validates the configuration and runs a server. See [`run_checked`].
 ///
 /// # Errors
-/// [`ServerError`]; the process should then end with a failure.
+/// [`ServerError`], after which the process should exit with a failure status.
 pub fn run_from_start(config: &ServerConfig, serve: ServeFromStart<'_>) -> Result<(), ServerError> {
     run_checked(&config.check()?, serve)
 }
 
 /// Runs a server until a signal stops it or a scale-down removes it. Starts the member, runs `serve` until at most 3 s
-/// after [`StartupHandles::stop`], then transfers leadership and closes the log. Waits for the cluster without a timeout.
+/// after [`StartupHandles::stop`], then transfers leadership and closes the log. Waits for the cluster indefinitely.
 ///
 /// # Errors
 /// [`ServerError`], after which the process should exit with a failure status.
@@ -422,10 +422,10 @@ async fn bind_peers(
     Ok(bound.await.expect("binding neither panics nor is cancelled")?)
 }
 
-/// Each read that waits for the disk takes a thread, and each thread keeps memory of its own. At the bound requests wait for a thread.
+/// Maximum number of blocking disk read threads per core, which bounds their memory usage. Further reads are queued.
 const DISK_THREADS_PER_CORE: usize = 8;
 
-/// A runtime with named threads; 0 threads means one for each core.
+/// Builds a runtime with named threads. A thread count of 0 means one per core.
 fn runtime(
     name: &'static str,
     threads_count: usize,

@@ -5,7 +5,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-/// Exit code after a second signal, as shells give it for an interrupted program.
+/// Exit code after a second signal, following the shell convention for SIGINT.
 const INTERRUPTED: i32 = 130;
 
 /// A request to stop, which many tasks can await.
@@ -57,7 +57,7 @@ impl Stop {
         *self.requested.borrow()
     }
 
-    /// Waits for the request.
+    /// Waits until a stop is requested.
     pub async fn requested(&self) {
         let mut requested = self.requested.clone();
         if requested.wait_for(|requested| *requested).await.is_err() {

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 pub struct StartupHandles {
     /// The client listener, which is already accepting.
     pub clients: ClientListener,
-    /// The progress of the start.
+    /// The startup progress.
     pub state: StartupState,
     /// The member, once it has started.
     pub started: oneshot::Receiver<MemberHandles>,
@@ -38,7 +38,7 @@ pub struct MemberHandles {
 /// A callback that serves clients. It is boxed so that the server is compiled in this crate rather than the caller's.
 pub type ServeFromStart<'a> = Box<dyn FnOnce(StartupHandles) -> Pin<Box<dyn Future<Output = ()> + 'a>> + 'a>;
 
-/// The progress of a member's start. Clones share it.
+/// A member's startup progress. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct StartupState {
     bootstrap: Arc<OnceLock<BootstrapService>>,
@@ -52,7 +52,7 @@ impl StartupState {
         assert!(is_new, "a process asks for a cluster once");
     }
 
-    /// Records that the member is running, and what the program waits for before it serves.
+    /// Records that the member is running but cannot serve yet because it is waiting for `what`.
     pub fn waits_for(&self, what: &'static str) {
         self.awaited.get_or_init(|| what);
     }

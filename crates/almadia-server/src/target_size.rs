@@ -1,6 +1,6 @@
-//! Follows the target size of the cluster in a file or a StatefulSet.
+//! Watches a file or a StatefulSet for the cluster's target size.
 //!
-//! The leader acts on a change.
+//! The leader adjusts the membership when the size changes.
 
 mod file;
 mod statefulset;
@@ -39,12 +39,12 @@ impl TargetSizeWatch {
         }
     }
 
-    /// Follows the source on the current runtime.
+    /// Starts watching the configured source on the current runtime.
     pub fn follow(ordinals: &Ordinals) -> Self {
         Self::of(ordinals.wished.clone(), ordinals.size)
     }
 
-    /// A size that never changes.
+    /// Creates a watch with a constant size.
     pub fn fixed(size: u32) -> Self {
         Self::of(TargetSizeSource::Fixed, size)
     }
@@ -68,12 +68,12 @@ impl TargetSizeWatch {
         }
     }
 
-    /// The newest size; `None` until it is known.
+    /// Subscribes to the target size, which is `None` until first read.
     pub fn size(&self) -> watch::Receiver<Option<u32>> {
         self.tell.subscribe()
     }
 
-    /// Waits for the first size.
+    /// Waits until the target size is known.
     pub async fn known(&self) -> Option<u32> {
         let mut size = self.size();
         let known = size.wait_for(Option::is_some).await;
@@ -119,7 +119,7 @@ impl Drop for TargetSizeWatch {
     }
 }
 
-/// Publishes a size and logs it, if it is new.
+/// Publishes and logs the size if it has changed.
 fn tell_if_new(tell: &watch::Sender<Option<u32>>, size: u32, from: &str) {
     let is_new = tell.send_if_modified(|known| {
         let is_new = *known != Some(size);

@@ -1,6 +1,6 @@
-//! Unifies TCP connections and unix sockets, plain or with TLS.
+//! Wraps TCP and Unix sockets, with or without TLS, in a single type.
 //!
-//! One type for all, so that the layers above need not care; on a plain connection a read or a write costs only one more branch.
+//! On a plaintext connection, the abstraction costs one extra branch per read or write.
 
 use rustix::net::{RecvFlags, recv};
 use std::io;

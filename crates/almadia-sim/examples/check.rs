@@ -1,6 +1,6 @@
 //! Checks a stored history again and prints each finding.
 //!
-//! `cargo run -p almadia-sim --example check FILE`; exits with 1 if it finds anything.
+//! Usage: `cargo run -p almadia-sim --example check FILE`. Exits with status 1 if there are findings.
 
 use almadia_sim::checks::{LeaseBounds, check_all};
 use almadia_sim::history;

@@ -1,9 +1,9 @@
-//! Draws the optional features of a run, independently of its faults and of each other.
+//! Randomly selects a run's optional features, independently of its faults and of each other.
 
 use crate::rng::SeededRng;
 use crate::scenario::{ALL, Scenario};
 
-/// The checkpoint interval of a run with stress, so that its logs pass their retention many times.
+/// Checkpoint interval for stress runs, small enough to trigger frequent log purging.
 pub(crate) const SHORT_CHECKPOINT_BYTES: u64 = 32 * 1024;
 
 /// The optional features of one run.

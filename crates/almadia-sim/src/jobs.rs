@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 /// Prefix of the line in which a child process reports its totals.
 const SUM: &str = "SUM ";
 
-/// One process's part of the work.
+/// The subset of the work assigned to one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
     /// Zero-based index of this share.
@@ -36,7 +36,7 @@ impl Share {
         }
     }
 
-    /// Whether this share includes the work at this position.
+    /// Returns whether the work item at `position` belongs to this share.
     pub fn has(self, position: u64) -> bool {
         position % self.of == self.index
     }

@@ -8,7 +8,7 @@ use almadia_sim::speed::core_us;
 use std::process::ExitCode;
 use std::time::Instant;
 
-/// The product's allocator; here it makes many small allocations faster.
+/// The production allocator, which also speeds up the simulator's many small allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -280,7 +280,7 @@ fn tell(scenario: &Scenario) -> Result<bool, String> {
     Ok(report.failures.is_empty())
 }
 
-/// Runs every recorded seed, each twice.
+/// Runs each regression seed twice.
 fn regressions() -> bool {
     let mut is_good = true;
     for (seed, seconds, what) in almadia_sim::report::regressions() {

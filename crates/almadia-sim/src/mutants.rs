@@ -1,8 +1,8 @@
-//! Proves that the checks work: each planted bug is caught by a recorded run.
+//! Validates the checks by mutation testing: a recorded run must detect each injected bug.
 //!
-//! The record is `mutants.txt`: a bug, and the seed or scenario that catches it. A replay runs only these. Where the recorded run
-//! no longer catches its bug, the scenarios are tried first, then seeds. A bug that no run catches means that a fault or a check is
-//! missing.
+//! `mutants.txt` maps each bug to the seed or scenario that detects it, and a replay runs only those. If a recorded run
+//! no longer detects its bug, all scenarios are tried, then seeds. An undetected bug indicates a missing fault or
+//! check.
 
 use crate::run::Plan;
 #[cfg(feature = "planted")]
@@ -15,21 +15,21 @@ use std::fmt;
 #[doc(hidden)]
 pub use self::{CaughtBug as Caught, MutantRun as Course};
 
-/// The recorded runs.
+/// The table of bugs and the runs that detect them.
 const RECORD: &str = include_str!("../mutants.txt");
 
 /// Maximum number of seeds to try per bug.
 pub const SEEDS_MAX: u64 = 500;
 
-/// The length of each run.
+/// Simulated duration of each run.
 pub const RUN_MS: u64 = 40_000;
 
-/// A run that can catch a bug.
+/// A seed or scenario used to detect an injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MutantRun {
-    /// The run of this seed.
+    /// A run generated from this seed.
     Seed(u64),
-    /// The scenario of this name.
+    /// The scenario with this name.
     Scenario(&'static str),
 }
 
@@ -55,18 +55,18 @@ impl MutantRun {
     }
 }
 
-/// A bug that was caught.
+/// An injected bug that a check detected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CaughtBug {
-    /// The run that caught it.
+    /// The run that detected the bug.
     pub by: MutantRun,
     /// The check that failed.
     pub check: String,
-    /// The message of the check.
+    /// The failure message.
     pub text: String,
 }
 
-/// The recorded run for a bug, by the bug's name.
+/// Returns the recorded run for the named bug.
 pub fn recorded(bug: &str) -> Option<MutantRun> {
     RECORD.lines().find_map(|line| {
         let (name, by) = line.split_once(' ')?;
@@ -78,7 +78,7 @@ pub fn recorded(bug: &str) -> Option<MutantRun> {
     })
 }
 
-/// Executes a run with the bug planted and returns the first failure, if any.
+/// Executes a run with the bug injected and returns the first failure, if any.
 #[cfg(feature = "planted")]
 pub fn attempt(bug: impl Into<Mutant>, by: MutantRun) -> Option<CaughtBug> {
     let plan = by.plan()?;
@@ -93,7 +93,7 @@ pub fn attempt(bug: impl Into<Mutant>, by: MutantRun) -> Option<CaughtBug> {
     })
 }
 
-/// Catches a bug: with the recorded run, with a scenario, or with the first matching seed from `from` on. None when all pass.
+/// Searches for a run that detects the bug: the recorded run, then the scenarios, then seeds starting at `from`.
 #[cfg(feature = "planted")]
 pub fn catch(bug: impl Into<Mutant>, replay: bool, from: u64, tries: u64) -> Option<CaughtBug> {
     let bug = bug.into();
@@ -104,7 +104,7 @@ pub fn catch(bug: impl Into<Mutant>, replay: bool, from: u64, tries: u64) -> Opt
     courses.find_map(|course| attempt(bug, course))
 }
 
-/// Whether the run passes without a bug. If not, it proves nothing about a planted one.
+/// Returns whether the run passes without an injected bug. Otherwise, a failure cannot be attributed to the bug.
 #[cfg(feature = "planted")]
 pub fn is_clean(by: MutantRun) -> bool {
     plant(None);

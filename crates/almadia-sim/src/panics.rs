@@ -1,11 +1,11 @@
-//! Collects panics inside the simulation: each one is a bug, even where tokio catches it.
+//! Collects panics during a simulation, which are bugs even if tokio catches them.
 
 use std::sync::{Mutex, Once, PoisonError};
 
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 static HOOK: Once = Once::new();
 
-/// Stores panics from now on, instead of printing them.
+/// Installs a panic hook that records panics instead of printing them.
 pub fn keep() {
     HOOK.call_once(|| {
         std::panic::set_hook(Box::new(|info| {
@@ -18,7 +18,7 @@ pub fn keep() {
     });
 }
 
-/// Takes the panics since the last call.
+/// Returns and clears the recorded panics.
 pub fn take() -> Vec<String> {
     std::mem::take(&mut *PANICS.lock().unwrap_or_else(PoisonError::into_inner))
 }

@@ -1,4 +1,4 @@
-//! Prints totals over many runs, and failures shrunk to as few faults as possible.
+//! Prints aggregate run statistics and minimized failures.
 
 use crate::checks::cluster::Failure;
 use crate::faults::KINDS;
@@ -14,11 +14,11 @@ use std::fmt;
 #[doc(hidden)]
 pub use self::MinimumCoverage as Floors;
 
-/// Lines of the timeline printed with a failure.
+/// Number of timeline lines printed with a failure.
 const LINES_SHOWN: usize = 80;
 
-/// In a batch, shrinking a failure stops after this much simulated time, which takes about half a minute. Shrinking a long run
-/// fully takes longer than a whole batch.
+/// Simulated time budget for shrinking a failure in a batch, about 30 s of real time. Fully shrinking a long run would
+/// take longer than the whole batch.
 const BATCH_SHRINK_MS_MAX: u64 = 1_600_000;
 
 /// Totals over several runs.
@@ -40,9 +40,9 @@ pub struct Sum {
     pub pace: SimulationSpeed,
     /// Number of seeds that ran twice to check determinism.
     pub twice: u64,
-    /// Number of bugs planted.
+    /// Number of injected bugs.
     pub planted: u64,
-    /// Number of planted bugs that were caught.
+    /// Number of injected bugs that were detected.
     pub caught: u64,
 }
 
@@ -74,7 +74,7 @@ impl Sum {
         }
     }
 
-    /// Adds the runs of another process.
+    /// Merges the totals from another process.
     pub fn merge(&mut self, other: Self) {
         self.seeds += other.seeds;
         self.failed += other.failed;
@@ -96,7 +96,7 @@ impl Sum {
     }
 }
 
-/// Returns whether a call was or may have been executed. Rejected calls and refused connections prove little.
+/// Returns whether a call counts toward coverage because it was or may have been executed.
 fn says_something(call: &Call) -> bool {
     !matches!(call.outcome, Outcome::Refused(_))
 }
@@ -110,7 +110,7 @@ pub struct MinimumCoverage {
     pub operations: u64,
     /// Number of concurrent faults that at least one run must reach.
     pub at_once: usize,
-    /// Every kind of fault must have happened.
+    /// Whether every kind of fault must have been injected.
     pub every_fault: bool,
 }
 
@@ -162,7 +162,7 @@ impl fmt::Display for Sum {
     }
 }
 
-/// The recorded seeds of earlier failures: the seed, the seconds of faults, and the failure.
+/// Returns the regression cases as (seed, fault phase in seconds, description).
 pub fn regressions() -> Vec<(u64, u64, &'static str)> {
     let lines = include_str!("../regressions.txt").lines();
     let records = lines.filter(|line| !line.starts_with('#')).filter_map(|line| {
@@ -236,7 +236,7 @@ pub(crate) fn reproduction(plan: &Plan) -> String {
     lines.join("\n    ")
 }
 
-/// The command that repeats a plan.
+/// Returns the command line that reproduces a plan.
 fn command(plan: &Plan, bug: Option<Mutant>) -> String {
     let Plan { seed, until_ms, .. } = plan;
     let bug = bug.map_or(String::new(), |bug| format!(" --bug {}", bug.name()));

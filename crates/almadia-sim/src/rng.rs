@@ -5,7 +5,7 @@
 #[doc(hidden)]
 pub use self::SeededRng as Chance;
 
-/// SplitMix64 (Steele, Lea and Flood 2014): small, and the same on every machine.
+/// A SplitMix64 generator (Steele, Lea and Flood 2014), chosen because it is small and platform-independent.
 #[derive(Clone, Debug)]
 pub struct SeededRng(u64);
 
@@ -20,13 +20,13 @@ impl SeededRng {
         rng
     }
 
-    /// Draws the next number.
+    /// Returns the next random number.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.0)
     }
 
-    /// Draws a number below `bound`; 0 when `bound` is 0.
+    /// Returns a random number in `0..bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.draw() % bound }
     }

@@ -24,12 +24,12 @@ use std::time::Duration;
 /// Initial period without faults, for bootstrap.
 const QUIET_MS: u64 = 3_000;
 
-/// The time limit for a leader, once the faults have stopped and the operator has finished. openraft's leader lease is as long as
-/// the longest election timeout. A candidate waits for the lease and its own timeout, together up to twice 600 ms; one with a log
-/// known to be shorter waits two more. Sometimes votes split, which costs another timeout.
+/// Deadline for electing a leader after the faults and operator jobs end. A candidate waits for openraft's leader lease
+/// (the maximum election timeout) and its own timeout, up to 600 ms each. A candidate whose log is known to be shorter
+/// waits two more timeouts, and a split vote costs another.
 const LEADER_MS: u64 = 2_400;
 
-/// In some runs clients continue for this long after the faults have stopped.
+/// Duration of the fault-free client traffic at the end of some runs.
 const PEACE_MS: u64 = 20_000;
 
 /// One in this many seeds keeps its clients running after the faults.
@@ -137,7 +137,7 @@ impl Plan {
     }
 }
 
-/// In a third of the runs some machines start late: the others may have formed the cluster long before, or are about to.
+/// Picks machines that start late, during or long after bootstrap. A third of the runs have them.
 fn draw_late(seed: u64, size: usize) -> Vec<(usize, u64)> {
     let mut rng = SeededRng::new(seed, "late");
     if !rng.per_mille(333) {
@@ -149,20 +149,20 @@ fn draw_late(seed: u64, size: usize) -> Vec<(usize, u64)> {
     (0..count).map(&mut late).collect()
 }
 
-/// The number of machines for `size` members: some clusters can grow.
+/// Returns the number of machines for `size` members, including any spares for growth.
 fn machines(size: usize) -> usize {
     if size == 1 { 1 } else { size + 2 }
 }
 
 /// The results of a run.
 pub struct Report {
-    /// The hash over all events.
+    /// The hash of all trace events.
     pub hash: u64,
     /// The number of events.
     pub events: u64,
     /// The simulated time at the end.
     pub simulated_ms: u64,
-    /// How often each kind of fault was applied.
+    /// Number of injected faults by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// Maximum number of concurrent faults.
     pub faults_at_once: usize,
@@ -192,7 +192,7 @@ struct Run {
     /// Final target size of a self-managed cluster.
     last_size: u32,
     failures: Vec<Failure>,
-    /// Clients continue for a while after the faults.
+    /// Whether clients keep running after the fault phase.
     is_peaceful: bool,
     /// The time from the end of the faults to the first leader.
     leader_after_ms: Option<u64>,
@@ -260,7 +260,7 @@ fn simulate(plan: &Plan, trace: Trace) -> Report {
 }
 
 impl Run {
-    /// Advances everything by one step.
+    /// Advances the simulation by one step.
     fn step(&mut self) {
         watchdog::note_time(self.world.now_ms());
         self.applier.members.update(&self.observer);
@@ -384,8 +384,8 @@ impl Run {
         }
     }
 
-    /// Waits for a leader, and stores how long that took. Time counts only while the operator has no jobs: a majority may need
-    /// members that it is about to start.
+    /// Waits for a leader and records the elapsed time. Time with pending operator jobs is excluded, because the
+    /// majority may depend on members that have yet to start.
     fn has_leader_in_time(&mut self) -> bool {
         let (stopped_ms, mut quiet_ms) = (self.world.now_ms(), self.world.now_ms());
         while !self.has_failed() {
@@ -495,8 +495,8 @@ impl Run {
         leads && known * 2 > standings.len()
     }
 
-    /// Whether all members have applied all committed entries and agree about the membership, and the cluster version is the latest
-    /// unless a process holds it back.
+    /// Returns whether the cluster has converged: all members have applied all committed entries and agree on the
+    /// membership, and the cluster version is the latest unless it is pinned.
     fn is_together(&self) -> bool {
         let end = self.observer.committed_len();
         let members: Vec<_> = self.members().collect();

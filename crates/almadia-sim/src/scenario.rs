@@ -24,7 +24,7 @@ pub struct Scenario {
     pub expected: Vec<String>,
 }
 
-/// All scripts of this crate: their names and texts.
+/// The name and source text of every built-in scenario.
 pub const ALL: &[(&str, &str)] = &[
     ("leader-dies", include_str!("../scenarios/leader-dies.txt")),
     (
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn shows_lines_must_match_in_order() {
+    fn required_phrases_must_appear_in_order() {
         let missing = |script: &str| {
             let scenario = Scenario::parse("x", &format!("{script}expect\n  4 one\n  5 two\n")).unwrap();
             scenario.missing(&scenario.expected).map(str::to_owned)

@@ -9,7 +9,7 @@ use std::fmt;
 #[doc(hidden)]
 pub use self::SimulationSpeed as Pace;
 
-/// The file in which Linux counts this thread's processor time, in nanoseconds.
+/// The Linux file that reports this thread's CPU time in nanoseconds.
 const SPENT: &str = "/proc/thread-self/schedstat";
 
 /// Simulated time and the CPU time that it took.
@@ -44,7 +44,7 @@ impl SimulationSpeed {
         self.0.entry(size).or_default().add(spent);
     }
 
-    /// Adds the runs of another process.
+    /// Merges the measurements from another process.
     pub fn merge(&mut self, other: Self) {
         for (size, spent) in other.0 {
             self.0.entry(size).or_default().add(spent);
@@ -69,7 +69,7 @@ impl fmt::Display for SimulationSpeed {
     }
 }
 
-/// This thread's processor time in microseconds; none where the system does not report it.
+/// Returns this thread's CPU time in microseconds, or `None` if the system does not report it.
 pub fn core_us() -> Option<u64> {
     let text = std::fs::read_to_string(SPENT).ok()?;
     let spent_ns: u64 = text.split_whitespace().next()?.parse().ok()?;

@@ -17,7 +17,7 @@ struct Inner {
     hash: u64,
     events: u64,
     lines: Vec<(u64, String)>,
-    /// Every event, when two runs must be compared.
+    /// The full event list, kept only for comparing two runs.
     all: Option<Vec<Box<[u64]>>>,
 }
 

@@ -1,26 +1,26 @@
-//! Ends the process, and reports the seed, when a run stops making progress.
+//! Exits the process and reports the seed when a run stalls.
 //!
-//! All limits inside a run are in simulated time, which stands still while a task loops or deadlocks. So this check runs on
-//! its own thread, in real time. It never affects the course of a run.
+//! A run's own timeouts use simulated time, which does not advance while a task spins or deadlocks. The watchdog
+//! therefore uses real time on a separate thread. It does not affect the simulation.
 
 use crate::report::reproduction;
 use crate::run::Plan;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Ticks are counted instead of elapsed time, so that a suspended process does not appear stalled.
+/// Watchdog interval. Ticks are counted instead of elapsed time, so that a suspended process does not appear stalled.
 const TICK: Duration = Duration::from_secs(1);
 
 /// The process exits after this many ticks without progress.
 const STALLED_TICKS_MAX: u32 = 120;
 
-/// Only this much simulated time counts as progress, so that a very slow run is reported too. It normally takes 0.2 s.
+/// Minimum advance in simulated time that counts as progress, to detect very slow runs. It normally takes 0.2 s.
 const PROGRESS_MS_MIN: u64 = 10_000;
 
-/// A process has one run at a time.
+/// Progress of the current run. A process executes only one run at a time.
 static CURRENT: Mutex<Option<RunProgress>> = Mutex::new(None);
 
-/// Starts the thread that watches all later runs of this process.
+/// Starts the watchdog thread for all subsequent runs in this process.
 pub fn start() {
     std::thread::spawn(|| {
         loop {
@@ -33,7 +33,7 @@ pub fn start() {
     });
 }
 
-/// Watches `run`, which executes `plan`.
+/// Calls `run`, which executes `plan`, under watchdog supervision.
 pub(crate) fn watch<R>(plan: &Plan, run: impl FnOnce() -> R) -> R {
     *current() = Some(RunProgress::new(plan));
     let result = run();
@@ -94,7 +94,7 @@ impl RunProgress {
 mod tests {
     use super::*;
 
-    /// The message for a run whose simulated time at each tick is `time_ms`.
+    /// Returns the watchdog's failure message, if any, given the simulated time at each tick.
     fn verdict(plan: &Plan, time_ms: impl Fn(u64) -> u64) -> Option<String> {
         let mut progress = RunProgress::new(plan);
         (1..1000).find_map(|tick| {

@@ -1,10 +1,9 @@
 //! Configures TLS from certificate files that may change at any time.
 //!
-//! Reading order: `settings` (the operator's flags), `pem` (files to certificates and keys, with errors that name the file), `trust` (the
-//! verifiers for rustls), `chain`, `names`, `revocation` and `signature` (which certificates are trusted), `live` (rebuilds all this when a
-//! file changes), `acceptor` and `connector` (the two sides of a handshake), `origin` (may this peer come from that address?).
-//! `certificate` reads and `issue` makes certificates, for the program's `cert` command, for auto-TLS and for tests. It never logs a key,
-//! and sends nothing except handshakes.
+//! Reading order: `settings` (flags), `pem` (file parsing), `trust` (rustls verifiers), `chain`, `names`, `revocation`
+//! and `signature` (validation), `reload`, `acceptor` and `connector` (handshakes), `san_check` (peer source
+//! addresses). `certificate` parses certificates, and `issue` generates them for the `cert` command, auto-TLS and
+//! tests. This module never logs a key, and sends nothing but handshakes.
 
 mod acceptor;
 pub mod auto;
@@ -34,9 +33,9 @@ pub use suites::{CipherSuite, Version};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The flags that name a certificate, for errors about a missing one.
+/// The flags to suggest when the certificate for client connections is missing.
 pub const CLIENT_CERTIFICATE_FLAGS: &str = "--cert-file and --key-file, or --auto-tls";
-/// The same flags for peers.
+/// The flags to suggest when the peer certificate is missing.
 pub const PEER_CERTIFICATE_FLAGS: &str =
     "--peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or --peer-auto-tls";
 
@@ -53,14 +52,14 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Reads all files that the configuration names, makes those of auto-TLS, and from then on checks each second, on the current runtime,
-    /// whether they have changed.
+    /// Loads the configured files, generates auto-TLS certificates, and spawns a task on the current runtime that polls
+    /// the files for changes every second.
     ///
     /// `client_hosts` and `peer_hosts` are this member's own hosts; the former is `None` if no client URL uses TLS.
     /// `cluster_hosts` are the hosts of all members.
     ///
     /// # Errors
-    /// The first file that cannot be used, and why.
+    /// Reports the first unusable file.
     pub fn open(
         tls: &TlsSettings,
         data_dir: &Path,

@@ -100,14 +100,14 @@ pub(super) fn are_understood(constraints: &NameConstraints<'_>) -> bool {
         })
 }
 
-/// A doubtful name counts as outside the permitted names, and as inside the excluded ones.
+/// The kind of name constraint. An ambiguous name is treated as not permitted, and as excluded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Side {
     Permitted,
     Excluded,
 }
 
-/// Returns true if a name lies in a subtree; `None` if they are of different kinds.
+/// Returns whether `name` is within the subtree `base`, or `None` if their name types differ.
 fn lies_in(name: &GeneralName<'_>, base: &GeneralName<'_>, side: Side) -> Option<bool> {
     Some(match (name, base) {
         (GeneralName::DNSName(name), GeneralName::DNSName(base)) => domain_lies_in(name, base, side),
@@ -132,7 +132,7 @@ fn lies_in(name: &GeneralName<'_>, base: &GeneralName<'_>, side: Side) -> Option
     })
 }
 
-/// As in Go: the domain and all below it; with a leading dot, only those below it.
+/// Matches `base` and its subdomains, or only the subdomains if `base` has a leading dot, as in Go.
 fn domain_lies_in(name: &str, base: &str, side: Side) -> bool {
     let (name, base) = (name.to_ascii_lowercase(), base.to_ascii_lowercase());
     if name.is_empty() {
@@ -153,7 +153,7 @@ fn host_of(uri: &str) -> &str {
     host.split(':').next().unwrap_or_default()
 }
 
-/// Makes names comparable, whatever string type they are encoded in.
+/// Returns the attributes of a distinguished name in a form that is independent of their ASN.1 string type.
 fn attributes(name: &X509Name<'_>) -> Vec<(String, String)> {
     let attributes = name.iter_attributes();
     attributes

@@ -12,13 +12,13 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 
-/// The largest file that is read: a revocation list of a large company fits.
+/// Maximum file size, chosen to fit the revocation list of a large organization.
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// A configured file path and the flag that set it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfiguredFile {
-    /// The flag as typed, with its dashes.
+    /// The flag name, including the leading dashes.
     pub flag: String,
     /// The path of the file.
     pub path: PathBuf,
@@ -32,12 +32,12 @@ pub struct FileError {
     pub flag: String,
     /// The path of the file.
     pub path: PathBuf,
-    /// The problem, and the remedy.
+    /// A description of the problem and how to fix it.
     pub reason: String,
 }
 
 impl ConfiguredFile {
-    /// A file with its flag.
+    /// Creates a configured file from its flag and path.
     pub fn new(flag: impl Into<String>, path: &Path) -> Self {
         Self {
             flag: flag.into(),
@@ -45,7 +45,7 @@ impl ConfiguredFile {
         }
     }
 
-    /// An error about this file.
+    /// Creates an error that refers to this file.
     pub fn error(&self, reason: impl Into<String>) -> FileError {
         FileError {
             flag: self.flag.clone(),
@@ -57,7 +57,7 @@ impl ConfiguredFile {
     /// Reads the whole file.
     ///
     /// # Errors
-    /// The system's error, or that the file is too large.
+    /// Fails on an I/O error or if the file is too large.
     pub fn read(&self) -> Result<Vec<u8>, FileError> {
         let error = |error: std::io::Error| match error.kind() {
             std::io::ErrorKind::NotFound => self.error("no such file"),
@@ -218,7 +218,7 @@ impl ConfiguredFile {
     }
 }
 
-/// DER begins with 0x30 for a sequence; so does text that begins with a zero.
+/// Detects DER encoding. The SEQUENCE tag 0x30 alone is ambiguous, because it is also the ASCII digit `0`.
 fn is_der(bytes: &[u8]) -> bool {
     bytes.first() == Some(&0x30) && !bytes.is_ascii()
 }

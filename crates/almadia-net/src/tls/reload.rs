@@ -1,7 +1,7 @@
 //! Rebuilds TLS settings when their files change.
 //!
-//! New connections use the newest valid settings; open connections keep theirs. It checks the files at intervals, never during a handshake:
-//! a file on a slow disk delays no connection.
+//! New connections use the latest valid settings, and open connections are unaffected. Files are polled periodically
+//! and never read during a handshake, so a slow disk cannot delay connections.
 
 use super::TlsError;
 use super::certificate::now;
@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-/// The interval between two checks of the files.
+/// Polling interval for file changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Age below which a file's timestamps are unreliable, because it may have been rewritten within their resolution.
@@ -38,9 +38,9 @@ struct LoadedState<T> {
     contents: Result<Contents, FileError>,
     /// The validity periods of the value in use.
     validity: Validity,
-    /// The value of the newest files, while their dates are worse than those in use.
+    /// A reloaded value that is held back because its certificates are expired or not yet valid.
     waiting: Option<(T, Validity)>,
-    /// The problems of `validity` that have been logged.
+    /// The validity errors that have already been logged.
     logged: Vec<FileError>,
 }
 
@@ -48,7 +48,7 @@ struct LoadedState<T> {
 #[derive(Debug, PartialEq, Eq)]
 struct Stamp(Option<(i128, i128, u64, u64)>);
 
-/// The bytes of all files, in their order.
+/// The contents of all files, in configuration order.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Contents(Vec<(ConfiguredFile, Vec<u8>)>);
 
@@ -58,7 +58,7 @@ impl Contents {
         each.collect::<Result<_, _>>().map(Self)
     }
 
-    /// The file of a flag.
+    /// Returns the file configured by `flag`, with its contents.
     pub(super) fn get(&self, flag: &str) -> Option<(&ConfiguredFile, &[u8])> {
         let found = self.0.iter().find(|(named, _)| named.flag == flag);
         found.map(|(named, bytes)| (named, bytes.as_slice()))
@@ -80,7 +80,7 @@ pub(super) trait Refresh: Send + Sync + 'static {
 }
 
 impl<T> Reloadable<T> {
-    /// Reads the files and builds the first value, whatever the dates of its certificates.
+    /// Reads the files and builds the initial value, even if a certificate is outside its validity period.
     pub(super) fn open(
         files: Vec<ConfiguredFile>,
         make: impl Fn(&Contents) -> Result<(T, Validity), TlsError> + Send + Sync + 'static,
@@ -107,7 +107,7 @@ impl<T> Reloadable<T> {
         self.current.load_full()
     }
 
-    /// The files in use that are expired or not valid yet.
+    /// Returns an error for each loaded file that is expired or not yet valid.
     pub(super) fn problems(&self) -> Vec<FileError> {
         self.seen().validity.problems(now())
     }
@@ -182,7 +182,7 @@ impl<T> Reloadable<T> {
     }
 }
 
-/// The stamps of all files; `None` while they are not reliable yet.
+/// Returns the metadata of all files, or `None` if a timestamp is too recent to be reliable.
 fn stamps(files: &[ConfiguredFile]) -> Option<Vec<Stamp>> {
     let now = SystemTime::now();
     let mut stamps = Vec::with_capacity(files.len());
@@ -209,7 +209,7 @@ fn stamps(files: &[ConfiguredFile]) -> Option<Vec<Stamp>> {
     Some(stamps)
 }
 
-/// Checks the watched values each second, until it is dropped.
+/// Polls the watched values for changes every second, until dropped.
 #[derive(Debug, Default)]
 pub(super) struct ReloadWatcher {
     tasks: JoinSet<()>,

@@ -20,16 +20,16 @@ use x509_parser::revocation_list::CertificateRevocationList;
 #[derive(Debug, Default)]
 pub(super) struct Revocations(Vec<List>);
 
-/// The revocations of one CA.
+/// A certificate revocation list from one CA.
 struct List {
     issuer: Vec<u8>,
-    /// The issuer's key that signed the list, if the list names it.
+    /// The identifier of the signing key, if the list includes one.
     key_id: Option<Vec<u8>>,
     serials: HashSet<Vec<u8>>,
     der: CertificateRevocationListDer<'static>,
-    /// The key that is known to have signed it, so that a large list is not hashed for each handshake.
+    /// Caches the verified signing key, so that a large list is not hashed on every handshake.
     signer: OnceLock<Vec<u8>>,
-    /// Guards the warning that the list has no effect.
+    /// Ensures that the warning about an ineffective list is logged only once.
     warning: Once,
 }
 
@@ -150,7 +150,7 @@ impl List {
         })
     }
 
-    /// Returns true if another key has signed it: a CA that has changed its key has two lists.
+    /// Returns true if the list belongs to a different key than `issuer`'s, as happens after a CA key rotation.
     fn is_of_another_key(&self, issuer: &Link<'_>) -> bool {
         let theirs =
             issuer
@@ -177,7 +177,7 @@ impl List {
     }
 }
 
-/// Returns true if an extension limits the list to changes, or adds certificates of other CAs.
+/// Returns true if the extension marks an indirect CRL, or is critical and unsupported (as in a delta CRL).
 fn is_in_the_way(extension: &X509Extension<'_>) -> bool {
     match extension.parsed_extension() {
         ParsedExtension::IssuingDistributionPoint(point) => point.indirect_crl,
@@ -186,7 +186,7 @@ fn is_in_the_way(extension: &X509Extension<'_>) -> bool {
     }
 }
 
-/// A serial number without the zeros that its sign may need.
+/// Strips the leading zeros that DER adds to keep a serial number positive.
 fn number(serial: &[u8]) -> &[u8] {
     let zeros = serial.iter().take_while(|byte| **byte == 0).count();
     &serial[zeros..]

@@ -1,7 +1,7 @@
-//! Checks that a peer comes from an address that its certificate names.
+//! Verifies a peer's source address against the subject alternative names (SANs) of its certificate.
 //!
-//! This is etcd's rule: a certificate without hosts may come from any address; else the peer's address must be one of its addresses, or
-//! belong to one of its names.
+//! As in etcd, a certificate without SANs is accepted from any address. Otherwise the source address must match one of
+//! its IP addresses or DNS names.
 
 use super::certificate::CertificateInfo;
 use std::net::IpAddr;
@@ -51,7 +51,8 @@ pub(super) async fn check(
     ))
 }
 
-/// The names to look up. A reverse lookup returns one name, and a pod has one for each Service: so wildcards stand for the known peers too.
+/// Returns the names to resolve. Wildcards expand to the matching peer hosts, because a pod has one name per Service
+/// and a reverse lookup returns only one of them.
 fn candidates<'a>(names: &'a [String], peer_hosts: &'a [String]) -> Vec<&'a String> {
     let (wildcards, exact): (Vec<_>, Vec<_>) = names.iter().partition(|name| name.starts_with("*."));
     let covered = peer_hosts

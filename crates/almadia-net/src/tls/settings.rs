@@ -1,13 +1,13 @@
-//! Holds the TLS settings, named as in etcd, and rejects conflicts.
+//! Defines the etcd-compatible TLS settings and rejects conflicting ones.
 //!
-//! It opens no file.
+//! This module does not access files.
 
 use super::pem::FileError;
 use super::suites::{CipherSuite, Version};
 use std::fmt;
 use std::path::PathBuf;
 
-/// The connections that a set of files is for; the flags for peers begin with `peer-`.
+/// Whether TLS settings apply to client or peer connections. Peer flags have the prefix `peer-`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scope {
     /// Client connections.
@@ -39,15 +39,15 @@ pub struct TlsFiles {
     pub client_certificate: Option<PathBuf>,
     /// `client-key-file`: the private key of the client certificate.
     pub client_key: Option<PathBuf>,
-    /// `trusted-ca-file`: the CAs for the other side's certificate.
+    /// `trusted-ca-file`: the CAs used to verify remote certificates.
     pub trusted_ca: Option<PathBuf>,
     /// `client-crl-file`, `peer-crl-file`: the revoked certificates.
     pub revoked: Option<PathBuf>,
     /// `client-cert-auth`.
     pub requires_client_certificate: bool,
-    /// `cert-allowed-cn`: a certificate must have one of these names, if there are any.
+    /// `cert-allowed-cn`: the accepted common names. An empty list accepts any.
     pub allowed_names: Vec<String>,
-    /// `cert-allowed-hostname`: a certificate must be valid for one of these hosts, if there are any.
+    /// `cert-allowed-hostname`: the accepted host names. An empty list accepts any.
     pub allowed_hosts: Vec<String>,
     /// `auto-tls`.
     pub is_automatic: bool,
@@ -66,7 +66,7 @@ pub struct TlsSettings {
     pub version_min: Version,
     /// `--tls-max-version`.
     pub version_max: Version,
-    /// `--cipher-suites` for TLS 1.2; empty: all secure ones.
+    /// `--cipher-suites` for TLS 1.2. An empty list enables all secure suites.
     pub cipher_suites: Vec<CipherSuite>,
     /// `--self-signed-cert-validity`.
     pub self_signed_years: u32,
@@ -88,13 +88,13 @@ impl Default for TlsSettings {
     }
 }
 
-/// Why TLS cannot be set up.
+/// An error from configuring TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be used.
     #[error(transparent)]
     File(#[from] FileError),
-    /// Settings that conflict.
+    /// The settings conflict.
     #[error("{0}")]
     Settings(String),
     /// A certificate could not be generated.
@@ -125,7 +125,7 @@ impl TlsFiles {
         }
     }
 
-    /// Rejects settings that conflict, whether they are used or not.
+    /// Rejects conflicting settings, even if they are unused.
     pub(crate) fn check(&self) -> Result<(), TlsError> {
         if !self.allowed_names.is_empty() && !self.allowed_hosts.is_empty() {
             return Err(TlsError::Settings(format!(
@@ -137,7 +137,7 @@ impl TlsFiles {
         Ok(())
     }
 
-    /// Rejects a missing file for a URL with TLS. Without such a URL, as in etcd, half a pair does no harm.
+    /// Rejects a certificate without its key, or the reverse. As in etcd, this applies only if a URL uses TLS.
     pub(crate) fn check_pairs(&self) -> Result<(), TlsError> {
         let pairs = [
             ("cert-file", &self.certificate, "key-file", &self.key),
@@ -160,7 +160,7 @@ impl TlsFiles {
         Ok(())
     }
 
-    /// Returns true for auto-TLS without a certificate that would replace it.
+    /// Returns true if auto-TLS is enabled and no configured certificate overrides it.
     pub(crate) fn certificate_is_own_work(&self) -> bool {
         self.is_automatic && self.certificate.is_none()
     }
@@ -174,7 +174,7 @@ impl TlsSettings {
     /// Checks that the settings do not conflict.
     ///
     /// # Errors
-    /// The first conflict, in one line that names the flags.
+    /// Reports the first conflict and the flags involved.
     pub fn check(&self) -> Result<(), TlsError> {
         self.client.check()?;
         self.peer.check()?;
@@ -191,7 +191,7 @@ impl TlsSettings {
         Ok(())
     }
 
-    /// The warnings for the operator, one line each.
+    /// Returns one-line warnings about the settings.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for files in [&self.client, &self.peer] {

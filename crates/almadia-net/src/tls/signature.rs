@@ -15,7 +15,7 @@ use x509_parser::prelude::FromDer;
 pub(super) enum SignatureError {
     /// The signature is from another key, or the data was modified.
     Forged,
-    /// An algorithm that is broken (SHA-1, MD5) or unknown here.
+    /// The algorithm is insecure (SHA-1, MD5) or unsupported.
     Algorithm,
 }
 
@@ -90,14 +90,14 @@ pub(super) fn can_be_checked(der: &[u8], algorithms: WebPkiSupportedAlgorithms) 
     })
 }
 
-/// The public key in a certificate, as encoded there.
+/// Returns the DER-encoded public key of a certificate.
 pub(super) fn key<'a>(certificate: &'a CertificateDer<'_>) -> Result<&'a [u8], Error> {
     let read = X509Certificate::from_der(certificate);
     let (_, read) = read.map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
     Ok(read.tbs_certificate.subject_pki.raw)
 }
 
-/// Checks that the owner of a certificate has signed a handshake message of TLS 1.2, which names no curve.
+/// Verifies a TLS 1.2 handshake signature against a certificate. TLS 1.2 signature schemes do not specify the curve.
 pub(super) fn check_message(
     message: &[u8],
     certificate: &CertificateDer<'_>,
@@ -117,7 +117,7 @@ pub(super) fn check_message(
     }
 }
 
-/// Returns true if a private key belongs to a certificate: the certificate's key verifies its signature.
+/// Returns true if a private key matches a certificate, by creating and verifying a test signature.
 pub(super) fn belongs(
     key: &dyn SigningKey,
     certificate: &CertificateDer<'_>,
@@ -132,7 +132,7 @@ pub(super) fn belongs(
     })
 }
 
-/// One element of DER, and the bytes after it. Only for data that x509-parser has accepted: it does not keep these bytes.
+/// A raw DER element and the remaining input, which x509-parser does not expose. Use only on data that it has accepted.
 struct Element<'a> {
     all: &'a [u8],
     contents: &'a [u8],
@@ -156,7 +156,7 @@ impl<'a> Element<'a> {
         Some(Self { all, contents, rest })
     }
 
-    /// The contents of a bit string of whole bytes.
+    /// Returns the contents of a BIT STRING that has no unused bits.
     fn bits(&self) -> Option<&'a [u8]> {
         self.contents.strip_prefix(&[0])
     }

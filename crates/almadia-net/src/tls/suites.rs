@@ -1,4 +1,4 @@
-//! Parses protocol versions and cipher suites, by etcd's names.
+//! Parses TLS version and cipher suite names as etcd spells them.
 
 use super::TlsSettings;
 use std::sync::Arc;
@@ -69,17 +69,17 @@ const KNOWN: &[(&str, rustls::CipherSuite)] = {
 };
 
 impl CipherSuite {
-    /// The names of all supported suites, for an error.
+    /// Lists the supported cipher suites for error messages.
     pub fn names() -> String {
         let names: Vec<&str> = KNOWN.iter().map(|(name, _)| *name).collect();
         names.join(", ")
     }
 
-    /// Parses a list of Go's names. The second list has the names of suites that are insecure today (CBC, RC4, key exchange by RSA): they
-    /// are not supported here.
+    /// Parses a list of Go cipher suite names. Returns the supported suites, and the names of those that are
+    /// unsupported because they are insecure (CBC, RC4, RSA key exchange).
     ///
     /// # Errors
-    /// An unknown name.
+    /// Fails on an unknown name.
     pub fn parse_list(text: &str) -> Result<(Vec<Self>, Vec<String>), String> {
         let (mut suites, mut weak) = (Vec::new(), Vec::new());
         for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
@@ -94,7 +94,7 @@ impl CipherSuite {
     }
 }
 
-/// Go's other suites: those without forward secrecy or with a broken cipher, and those of TLS 1.3, which are always on.
+/// Returns true for Go suites that cannot be selected: insecure ones, and TLS 1.3 suites, which are always enabled.
 fn is_weak(name: &str) -> bool {
     let is_new = matches!(
         name,
@@ -121,7 +121,7 @@ pub(super) fn provider(settings: &TlsSettings) -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// The versions that the settings allow.
+/// Returns the enabled TLS versions.
 pub(super) fn versions(settings: &TlsSettings) -> Vec<&'static SupportedProtocolVersion> {
     let all = [
         (Version::Tls13, &version::TLS13),
@@ -156,7 +156,7 @@ mod tests {
 
     /// rustls supports every listed suite.
     #[test]
-    fn every_suite_is_offered() {
+    fn all_listed_cipher_suites_are_supported() {
         let all = aws_lc_rs::default_provider().cipher_suites;
         for (name, suite) in KNOWN {
             assert!(all.iter().any(|offered| offered.suite() == *suite), "{name}");

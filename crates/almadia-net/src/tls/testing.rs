@@ -28,7 +28,7 @@ impl TestCa {
         office
     }
 
-    /// The path of a file in the directory.
+    /// Returns the path of a file in the CA's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
@@ -38,7 +38,7 @@ impl TestCa {
         issue::save(&self.path(name), text, true, true).unwrap();
     }
 
-    /// Makes NAME.crt and NAME.key.
+    /// Issues a certificate and writes it to `NAME.crt` and `NAME.key`.
     pub fn issue(&self, name: &str, hosts: &[&str], purpose: Purpose) -> IssuedCertificate {
         let made = issue::signed(&wish(name, hosts, purpose), &self.authority).unwrap();
         self.keep(name, &made);
@@ -62,7 +62,7 @@ impl TestCa {
         }
     }
 
-    /// Writes a revocation list with this certificate alone.
+    /// Writes a revocation list that contains only the named certificate.
     pub fn revoke(&self, name: &str) {
         let facts = certificate::read_chain(&self.path(&format!("{name}.crt"))).unwrap();
         self.write_revocations(&[facts[0].serial_bytes()]);
@@ -74,7 +74,7 @@ impl TestCa {
         self.write("ca.crl", &list);
     }
 
-    /// The same as [`TestCa::mutual`], with the revocation list.
+    /// Like [`TestCa::mutual`], but also configures the revocation list.
     pub fn mutual_with_revocations(&self, scope: Scope, name: &str) -> TlsFiles {
         TlsFiles {
             revoked: Some(self.path("ca.crl")),

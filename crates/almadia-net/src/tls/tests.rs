@@ -1,4 +1,4 @@
-//! Tests handshakes over in-memory pipes, with all kinds of certificates and files.
+//! Tests TLS handshakes over in-memory pipes with valid and invalid certificates.
 
 use super::acceptor::ALPN_CLIENTS;
 use super::issue::{self, IssuedCertificate, Purpose};
@@ -33,7 +33,7 @@ type HandshakeResults = (
     Result<(), String>,
 );
 
-/// A handshake, and a byte in each direction: with TLS 1.3 the dialing side learns only by reading that it was refused.
+/// Performs a handshake and exchanges one byte, because a TLS 1.3 client detects a rejection only when it reads.
 async fn meet(acceptor: &Acceptor, connector: &Connector, host: &str) -> HandshakeResults {
     let (here, there) = tokio::io::duplex(64 * 1024);
     let listening = async {
@@ -310,7 +310,6 @@ fn said(complaint: String, parts: &[&str]) {
     assert!(parts.iter().all(|part| complaint.contains(part)), "{complaint}");
 }
 
-/// A start fails with one line that names the file and the remedy.
 #[test]
 fn file_errors_name_the_file_and_the_fix() {
     let office = TestCa::new();
@@ -441,7 +440,7 @@ fn expired() -> IssuedCertificate {
     }
 }
 
-/// A member starts with an expired certificate; the other side rejects it, in both directions.
+/// An expired certificate does not prevent startup, but both inbound and outbound handshakes fail.
 #[tokio::test]
 async fn expired_certificate_loads_but_fails_handshakes() {
     let office = TestCa::new();
@@ -472,7 +471,7 @@ async fn expired_certificate_loads_but_fails_handshakes() {
     );
 }
 
-/// A member starts with an expired CA, which vouches for no certificate.
+/// An expired CA does not prevent startup, but the certificates that it issued are rejected.
 #[tokio::test]
 async fn expired_ca_loads_but_is_not_trusted() {
     let (office, old) = (TestCa::new(), expired());
@@ -490,7 +489,7 @@ async fn expired_ca_loads_but_is_not_trusted() {
     said(refusal(met), &["is a CA certificate that expired on"]);
 }
 
-/// A client names its own expired file instead of failing in the handshake.
+/// A client reports which of its files has expired instead of failing in the handshake.
 #[test]
 fn client_rejects_its_own_expired_files() {
     let office = TestCa::new();
@@ -597,7 +596,7 @@ fn ineffective_settings_cause_warnings() {
 }
 
 proptest! {
-    /// For any file contents the reader returns certificates, a key, a list, or one line of error.
+    /// Arbitrary input either parses or produces a one-line error.
     #[test]
     fn file_parsers_handle_arbitrary_bytes(bytes in anything()) {
         let named = pem::ConfiguredFile::new("--cert-file", Path::new("f"));

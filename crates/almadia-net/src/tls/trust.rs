@@ -19,7 +19,7 @@ use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
 };
 
-/// Reads a certificate and its key, which must belong together.
+/// Parses a certificate and its private key, and checks that they match.
 pub(super) fn identity(
     certificate: (&ConfiguredFile, &[u8]),
     key: (&ConfiguredFile, &[u8]),
@@ -41,7 +41,7 @@ pub(super) fn identity(
     Ok(Arc::new(CertifiedKey::new(chain, loaded)))
 }
 
-/// The trusted CAs of a bundle (none without one), with their revocations. The verifiers reject expired ones.
+/// Builds the trust store from an optional CA bundle and revocation list. The verifiers reject expired CAs.
 pub(super) fn authorities(
     bundle: Option<(&ConfiguredFile, &[u8])>,
     revoked: Option<(&ConfiguredFile, &[u8])>,
@@ -60,7 +60,7 @@ pub(super) fn authorities(
     )))
 }
 
-/// Checks certificates of clients and peers that dial us.
+/// Returns the certificate verifier for inbound connections.
 pub(super) fn client_verifier(authorities: Arc<Authorities>, rules: Rules) -> Arc<dyn ClientCertVerifier> {
     let subjects = authorities.subjects();
     Arc::new(CheckedClient {
@@ -70,12 +70,12 @@ pub(super) fn client_verifier(authorities: Arc<Authorities>, rules: Rules) -> Ar
     })
 }
 
-/// Checks certificates of servers and peers that we dial.
+/// Returns the certificate verifier for outbound connections.
 pub(super) fn server_verifier(authorities: Arc<Authorities>, rules: Rules) -> Arc<dyn ServerCertVerifier> {
     Arc::new(CheckedServer { authorities, rules })
 }
 
-/// The names that a valid certificate must have in addition.
+/// Name restrictions that a certificate must satisfy in addition to chain validation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rules {
     names: Vec<String>,
@@ -231,7 +231,7 @@ impl ServerCertVerifier for CheckedServer {
     }
 }
 
-/// Trusts every certificate if the other side owns it: for `--insecure-skip-tls-verify` and peers with auto-TLS.
+/// Accepts any certificate and verifies only key possession. Used for `--insecure-skip-tls-verify` and peer auto-TLS.
 #[derive(Debug)]
 pub(super) struct NoVerifier(pub(super) WebPkiSupportedAlgorithms);
 

@@ -1,11 +1,11 @@
 //! Finds certificate files that are expired or not valid yet.
 //!
-//! This only explains: the verifiers check the dates again in every handshake.
+//! The results are diagnostic. The verifiers enforce validity periods in every handshake.
 
 use super::certificate::CertificateInfo;
 use super::pem::{ConfiguredFile, FileError};
 
-/// The validity periods of the files that one side of a handshake depends on.
+/// The validity periods of the certificate files used by an acceptor or connector.
 #[derive(Debug, Default)]
 pub(super) struct Validity {
     /// Each file with its certificates. A file is usable while any of them is valid.
@@ -31,7 +31,7 @@ impl Validity {
         Ok(Self { files })
     }
 
-    /// The files that are unusable at `now`, in seconds since 1970.
+    /// Returns an error for each file that is invalid at `now`, in Unix seconds.
     pub(super) fn problems(&self, now: i64) -> Vec<FileError> {
         let problem = |(named, certificates): &(ConfiguredFile, Vec<CertificateInfo>)| {
             if certificates
@@ -58,7 +58,7 @@ impl Validity {
         self.files.iter().filter_map(problem).collect()
     }
 
-    /// A problem of a file that is usable in `current`: replacing `current` would then break handshakes that work.
+    /// Returns a validity error that `current` does not have, in which case reloading would break working handshakes.
     pub(super) fn regression(&self, current: &Self, now: i64) -> Option<FileError> {
         let known = current.problems(now);
         let is_new = |problem: &FileError| known.iter().all(|known| known.flag != problem.flag);

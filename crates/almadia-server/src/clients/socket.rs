@@ -9,10 +9,10 @@ use std::io;
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// An idle connection is probed after this time, and then at this interval, as in etcd.
+/// TCP keepalive idle time and probe interval, as in etcd.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// Unanswered probes after which the connection is closed: Linux's default.
+/// Number of unanswered keepalive probes before the connection is closed. This is the Linux default.
 const KEEPALIVE_PROBES: u32 = 9;
 
 pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {

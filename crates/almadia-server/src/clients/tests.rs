@@ -15,7 +15,7 @@ async fn says_hello(served: &mut ClientStream) {
     assert_eq!(&read, b"hello");
 }
 
-/// At the bound a client waits; it is served when another one leaves.
+/// At the connection limit, a new client waits until another disconnects.
 #[tokio::test]
 async fn connections_are_bounded() {
     let mut listener = ClientListener::bind(&["http://127.0.0.1:0".into()], 1, None)
@@ -162,8 +162,7 @@ async fn listener_kinds_have_separate_limits() {
     assert!(listener.urls(ListenerKind::Http).is_empty());
 }
 
-/// One address with both schemes: a client that begins a TLS handshake gets one, any other is served without TLS, and a silent
-/// client delays no other.
+/// An address configured with both schemes detects the protocol per connection. An idle client does not delay others.
 #[tokio::test]
 async fn one_port_serves_both_tls_and_plaintext() {
     let office = TestCa::new();

@@ -4,7 +4,7 @@ use almadia_member::bootstrap::InitialPeer;
 use almadia_member::name_pattern::{MEMBERS_MAX, MemberNamePattern};
 use std::path::PathBuf;
 
-/// The settings with which members find each other by ordinal.
+/// Settings for discovering members by ordinal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ordinals {
     /// The pattern of member names and peer URLs.
@@ -20,20 +20,20 @@ pub struct Ordinals {
 /// The source of the target size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TargetSizeSource {
-    /// `--cluster-size`, for as long as the process runs.
+    /// The size is fixed at `--cluster-size` for the lifetime of the process.
     Fixed,
-    /// A number in this file, which is polled.
+    /// The size is polled from this file.
     File(PathBuf),
-    /// The replicas of this StatefulSet.
+    /// The size is the replica count of this StatefulSet.
     StatefulSet(ApiObject),
 }
 
 /// A reference to a Kubernetes object, with the settings for reaching the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiObject {
-    /// `https://HOST:PORT` of Kubernetes' API.
+    /// The URL of the Kubernetes API server, as `https://HOST:PORT`.
     pub api: String,
-    /// A directory with the files `token` and `ca.crt`.
+    /// The service account directory, which contains `token` and `ca.crt`.
     pub account: PathBuf,
     /// The object's namespace.
     pub namespace: String,
@@ -47,7 +47,7 @@ pub enum OrdinalsError {
     /// The cluster size is out of range.
     #[error("--cluster-size {0}: must be a number from 1 to {MEMBERS_MAX}")]
     Size(u32),
-    /// The target size never includes this member.
+    /// The member's ordinal is outside the fixed cluster size.
     #[error(
         "ordinal {own} is outside --cluster-size {size} (ordinals start at 0); to grow the cluster, set \
          --target-size to statefulset or file:PATH"
@@ -76,7 +76,7 @@ impl Ordinals {
         Ok(())
     }
 
-    /// Returns true for a bootstrap member; any other only ever joins.
+    /// Returns true if this member takes part in bootstrap. Other members can only join an existing cluster.
     pub fn is_founder(&self) -> bool {
         self.own < self.size
     }

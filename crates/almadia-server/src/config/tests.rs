@@ -1,4 +1,4 @@
-//! Checks each rule of a configuration and the flag that its error names.
+//! Tests configuration validation and the flags named in its errors.
 
 use super::*;
 
@@ -95,7 +95,7 @@ fn each_error_names_its_flag() {
     }
 }
 
-/// etcd starts with them, and so do most examples on the web.
+/// These are not errors, because etcd accepts such addresses and most online examples use them.
 #[test]
 fn unusable_advertised_addresses_cause_warnings() {
     let config = ServerConfig {

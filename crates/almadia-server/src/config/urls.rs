@@ -1,7 +1,7 @@
 //! Parses a member's own URLs once, and checks them against its certificates.
 //!
-//! Sockets, certificates and warnings all work with the result. The URLs of other members stay text: they go into the log, and are
-//! parsed when they are dialed.
+//! The parsed URLs are used for listeners, certificates and warnings. Other members' URLs are stored in the log as
+//! strings and parsed when dialed.
 
 use super::{ConfigError, ServerConfig};
 use almadia_net::tls::{CLIENT_CERTIFICATE_FLAGS, PEER_CERTIFICATE_FLAGS, TlsFiles, TlsSettings};
@@ -9,7 +9,7 @@ use almadia_net::url::{ConfiguredUrl, Url};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The URLs of one flag.
+/// The parsed URLs from one command-line flag.
 #[derive(Clone, Debug)]
 pub(crate) struct FlagUrls {
     flag: &'static str,
@@ -39,7 +39,7 @@ impl OwnUrls {
         })
     }
 
-    /// Checks that no necessary list is empty, and that each URL with TLS has a certificate.
+    /// Checks that the required URL lists are not empty and that each TLS URL has a certificate.
     pub(super) fn check(&self, tls: &TlsSettings) -> Result<(), ConfigError> {
         self.listen_peer.check_not_empty()?;
         self.listen_client.check_not_empty()?;
@@ -81,7 +81,7 @@ impl OwnUrls {
         hosts(self.listen_peer.urls.iter().chain(&self.advertise_peer.urls))
     }
 
-    /// Warns of certificates without effect, one line each.
+    /// Returns a one-line warning for each certificate that is configured but unused.
     pub(crate) fn tls_warnings(&self, tls: &TlsSettings) -> Vec<String> {
         let mut warnings = tls.warnings();
         for (FlagUrls { flag, urls }, files) in [
@@ -100,8 +100,8 @@ impl OwnUrls {
         warnings
     }
 
-    /// Warns of advertised addresses that no other machine can use, one line for each flag. As with etcd the member starts all the
-    /// same: on one machine they do no harm.
+    /// Returns a warning for each flag that advertises an address unreachable from other machines. As in etcd, this is
+    /// not an error, because such addresses work on a single machine.
     pub(crate) fn address_warnings(&self) -> Vec<String> {
         let is_useless = |url: &Url| url.is_wildcard() || url.port == 0;
         let warn = |FlagUrls { flag, urls }: &FlagUrls| {
@@ -114,7 +114,7 @@ impl OwnUrls {
         advertised.into_iter().filter_map(warn).collect()
     }
 
-    /// Warns where this member listens only on loopback and advertises another address. etcd's defaults cause no warning.
+    /// Warns if the member listens only on loopback but advertises another address. etcd's defaults cause no warning.
     pub(super) fn loopback_warnings(&self) -> Vec<String> {
         let peers = loopback_warning(&self.listen_peer, &self.advertise_peer, "the other members");
         let clients = loopback_warning(
@@ -139,7 +139,7 @@ impl FlagUrls {
         Ok(())
     }
 
-    /// Rejects a URL with TLS unless `files` name a certificate.
+    /// Rejects TLS URLs if `files` has no certificate configured.
     pub(super) fn check_certificate(
         &self,
         files: &TlsFiles,
@@ -155,14 +155,14 @@ impl FlagUrls {
         }
     }
 
-    /// The URLs as they were written, with commas.
+    /// Returns the original URL strings, separated by commas.
     pub(super) fn text(&self) -> String {
         let texts: Vec<&str> = self.urls.iter().map(|url| url.text.as_str()).collect();
         texts.join(",")
     }
 
-    /// Whether both lists can mean the same addresses. Two names may stand for one machine, and so may a name and an address; etcd asks
-    /// the DNS, which may not know them yet.
+    /// Returns whether both lists could refer to the same addresses. A host name matches any host: unlike etcd, this
+    /// does not query DNS, where the records may not exist yet.
     pub(super) fn may_be_same(&self, other: &Self) -> bool {
         let is_name = |url: &Url| url.host != "localhost" && url.host.parse::<IpAddr>().is_err();
         let fits = |one: &ConfiguredUrl, other: &ConfiguredUrl| match (one.net(), other.net()) {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const DNS_PORT: u16 = 53;
 
-/// The defaults and the bound of resolv.conf(5).
+/// Resolver defaults and limits, from resolv.conf(5).
 const TIMEOUT: Duration = Duration::from_secs(5);
 const ATTEMPTS: usize = 2;
 const SERVERS_MAX: usize = 3;
@@ -20,7 +20,7 @@ const SERVERS_MAX: usize = 3;
 /// Host and port of each record.
 pub(super) type Targets = Vec<(String, u16)>;
 
-/// Name servers, and the rules for names without a final dot.
+/// Resolver configuration: name servers, and search rules for relative names.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Resolver {
     pub(super) servers: Vec<SocketAddr>,
@@ -84,7 +84,7 @@ impl Resolver {
         }
     }
 
-    /// The targets of the first candidate for `name` that has any, in lower case; none if the servers say that there are none.
+    /// Returns the lowercased SRV targets of the first search candidate that has records, or an empty list.
     pub(super) fn look_up_srv(&self, name: &str) -> Result<Targets, String> {
         let mut outcome = Ok(Vec::new());
         for candidate in self.candidates(name) {

@@ -1,4 +1,4 @@
-//! Looks members up at a name server that the test runs on loopback.
+//! Tests SRV discovery against a fake name server on loopback.
 
 use super::*;
 use proptest::prelude::*;
@@ -47,7 +47,7 @@ fn respond(query: &[u8], zone: Zone, missing: RCODE) -> Vec<u8> {
     packet.build_bytes_vec_compressed().unwrap()
 }
 
-/// Serves until the test process ends. Over UDP it cuts responses at `udp_bytes_max`.
+/// Starts a name server that runs until the process exits. UDP responses are truncated at `udp_bytes_max`.
 fn name_server(zone: Zone, missing: RCODE, udp_bytes_max: usize) -> SocketAddr {
     let both = |_| {
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -90,7 +90,7 @@ fn discovery(zone: Zone, missing: RCODE, udp_bytes_max: usize) -> SrvDiscovery {
     }
 }
 
-/// This member's name in the peer protocol, then all names.
+/// Runs discovery and returns this member's peer protocol name, followed by all member names.
 fn discover(discovery: &SrvDiscovery, advertised: &str) -> Result<String, String> {
     let directory = tempfile::tempdir().unwrap();
     let mut config = ServerConfig {
@@ -132,7 +132,7 @@ fn members_discover_same_list_over_udp_and_tcp() {
 }
 
 #[test]
-fn member_finds_its_record_by_address_under_the_service_name() {
+fn own_record_is_matched_by_address_with_service_suffix() {
     let discovery = SrvDiscovery {
         service_suffix: Some("blue".to_owned()),
         ..discovery(THREE, RCODE::Refused, 512)
@@ -194,7 +194,7 @@ fn invalid_records_are_rejected_with_reason() {
 }
 
 #[test]
-fn next_server_and_the_search_domains_are_tried() {
+fn lookup_falls_back_to_next_server_and_search_domains() {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let mut resolver = Resolver::at(silent.local_addr().unwrap());
     resolver.timeout = Duration::from_millis(20);

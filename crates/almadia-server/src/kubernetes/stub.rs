@@ -27,7 +27,7 @@ pub(crate) struct State {
     pub(crate) token: String,
     /// The requested paths.
     pub(crate) asked: Vec<String>,
-    /// The patches that were merged into an object.
+    /// The merge patches received.
     pub(crate) merged: Vec<String>,
     /// An error response to send instead of the object.
     pub(crate) refusal: Option<&'static str>,
@@ -103,7 +103,7 @@ impl Api {
         self.state.lock().unwrap()
     }
 
-    /// Sends an event to the open watches; there may be none.
+    /// Broadcasts an event to any open watches.
     pub(crate) fn tell(&self, event: &str) {
         let _ = self.changes.send(event.to_owned());
     }

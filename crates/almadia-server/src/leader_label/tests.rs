@@ -27,7 +27,7 @@ async fn becomes(api: &Api, merged: &[&str]) {
     seen.unwrap_or_else(|_| panic!("{:?} and not {merged:?}", api.state().merged));
 }
 
-/// The label of an earlier container is removed before any member leads; only this pod is changed.
+/// A stale label from a previous container is removed at startup. Only the member's own pod is patched.
 #[tokio::test]
 async fn label_follows_the_leader() {
     let api = Api::new().await;

@@ -1,4 +1,4 @@
-//! Binds TCP sockets as Go does: wildcards take both address families, with the system's backlog.
+//! Binds TCP sockets like Go, with dual-stack wildcards and the system's maximum backlog.
 
 use rustix::io::Errno;
 use std::io;
@@ -6,10 +6,10 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::net::{TcpListener, TcpSocket};
 use tracing::{info, warn};
 
-/// The kernel lowers this to `net.core.somaxconn`.
+/// The requested listen backlog, which the kernel caps at `net.core.somaxconn`.
 pub(super) const BACKLOG: i32 = i32::MAX;
 
-/// The address families of a wildcard address.
+/// The address families on which a wildcard address listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Families {
     Both,

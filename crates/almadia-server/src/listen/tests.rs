@@ -13,7 +13,7 @@ async fn bind_hosts(hosts: &[&str], port: u16) -> Result<Vec<BoundListener>, Lis
     bind(&parse(&urls).unwrap()).await
 }
 
-/// The source address that the listener reports for a connection to `host`.
+/// Connects to `host` and returns the source address that the listener reports.
 async fn source_seen(listener: &BoundListener, host: IpAddr) -> IpAddr {
     let _client = TcpStream::connect((host, listener.address().unwrap().port()))
         .await
@@ -54,7 +54,7 @@ async fn wildcards_accept_both_address_families() {
     }
 }
 
-/// Command lines that give each family a URL of its own keep working, in any order.
+/// Separate IPv4 and IPv6 URLs can use the same port, in either order.
 #[tokio::test]
 async fn wildcard_shares_port_with_url_of_other_family() {
     if !has_ipv6() {
@@ -74,7 +74,7 @@ async fn wildcard_shares_port_with_url_of_other_family() {
 }
 
 #[tokio::test]
-async fn wildcard_needs_only_its_own_family_to_be_free() {
+async fn wildcard_binds_when_other_address_family_is_in_use() {
     if !has_ipv6() {
         return;
     }
@@ -89,7 +89,7 @@ async fn wildcard_needs_only_its_own_family_to_be_free() {
     assert_eq!(source_seen(&listener, V4).await, V4);
 }
 
-/// Clients that connect together while the member is busy are queued, beyond the library's default of 128.
+/// A burst of connections to a busy member is queued even if it exceeds the library's default backlog of 128.
 #[tokio::test]
 async fn backlog_uses_system_limit() {
     let system_max = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();

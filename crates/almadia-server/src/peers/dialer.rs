@@ -23,18 +23,18 @@ use almadia_net::url::ClientUrl;
 use std::sync::Arc;
 use tokio::time::timeout;
 
-/// Opens pipes to peers over TCP. The pipes live on the runtime that dials.
+/// Opens pipes to peers over TCP. Each pipe's task runs on the caller's runtime.
 #[derive(Clone, Debug)]
 pub struct PeerDialer {
     who: LocalPeer,
     tls: Option<Arc<Connector>>,
     resolver: Arc<dyn Resolve>,
-    /// The peers as this member's own settings list them.
+    /// The peers listed in this member's configuration.
     listed: Arc<[InitialPeer]>,
     log_throttle: Arc<SharedLogThrottle>,
 }
 
-/// Why one address failed.
+/// An error from dialing one address.
 enum Attempt {
     Unreachable(String),
     Refused(String),
@@ -113,7 +113,7 @@ impl PeerDialer {
         })
     }
 
-    /// The addresses behind a URL, and the host name that the certificate must match if the URL asks for TLS.
+    /// Resolves a URL to its addresses. For a TLS URL, also returns the host name that the certificate must match.
     async fn resolve(&self, text: &str) -> Result<(Option<String>, Vec<Address>), String> {
         let url = match ClientUrl::parse(text).map_err(|error| error.to_string())? {
             ClientUrl::Net(url) => url,
@@ -252,7 +252,7 @@ impl PeerNetwork for PeerDialer {
     }
 }
 
-/// The lane of a hello that this member has made.
+/// Returns the lane of a locally created hello.
 fn lane_of(hello: &Hello) -> Lane {
     hello
         .known_lane()

@@ -41,7 +41,7 @@ impl Verifier {
         PeerDialer::new(who.clone()).dial(to, Lane::Control).await
     }
 
-    /// Returns the refusal. A connection that is accepted before the verdict must be closed by it.
+    /// Asserts that `who` is rejected, or disconnected once it is verified, and returns the rejection message.
     async fn rejects(&self, who: &LocalPeer) -> String {
         if let Ok(pipe) = self.dialed_by(who).await {
             assert_closed(pipe).await;
@@ -56,7 +56,7 @@ async fn assert_closed(mut pipe: Pipe) {
     assert_eq!(end.await, Ok(None));
 }
 
-/// A process of member 2 that is not reachable at the registered URL.
+/// Creates a process of member 2 that is not reachable at the registered URL.
 fn process_at(url: &str) -> LocalPeer {
     LocalPeer::new(&identity(2, 7)).advertising(&[url.to_owned()])
 }

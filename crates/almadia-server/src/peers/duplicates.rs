@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout};
 /// The prefix of the rejection that makes a duplicate exit. It is part of the peer protocol.
 pub(super) const DUPLICATE_PREFIX: &str = "duplicate member: ";
 
-/// A suspicious process's handshake waits this long for the verdict. A later verdict closes its connections.
+/// Maximum time that a suspected duplicate's handshake waits for verification. If confirmed later, it is disconnected.
 const VERDICT_WAIT_MAX: Duration = Duration::from_millis(800);
 
-/// A process without connections is forgotten this long after its last handshake.
+/// Time since the last handshake after which a process without connections is removed from the table.
 const UNUSED_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum number of tracked processes. Further ones are not verified, and the oldest duplicate location is dropped.
@@ -26,7 +26,7 @@ const TRACKED_MAX: usize = 256;
 /// A process that claims to be a member.
 pub(super) type Claim = (MemberId, PeerProcess);
 
-/// Each connection holds one, so the receivers count a process's connections.
+/// Receives the verification result. Each connection holds one, so the receiver count is the connection count.
 pub(super) type VerdictReceiver = watch::Receiver<Verdict>;
 
 /// The result of dialing a member's registered peer URLs.
@@ -40,7 +40,7 @@ pub(super) enum Verdict {
     Duplicate(String),
 }
 
-/// Why a process may not act as the member that it claims to be.
+/// The reason for rejecting a process as a duplicate member.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DuplicateError {
     #[error("{DUPLICATE_PREFIX}{name} has the ID of member {member}, which is already running at {url}")]
@@ -68,7 +68,7 @@ struct State {
     claims: BTreeMap<Claim, Entry>,
     /// The claims whose verification has not started.
     new: Vec<Claim>,
-    /// A supervisor restarts a duplicate, which must not pass for a moved member while the original restarts.
+    /// Locations of known duplicates, so that one is not mistaken for a moved member if it and the original restart.
     duplicate_locations: VecDeque<(MemberId, u32)>,
 }
 
@@ -98,7 +98,7 @@ impl ProcessTable {
         Some(entry.verdict.subscribe())
     }
 
-    /// Like [`ProcessTable::track`], for a process that has dialed this member. An ordinary restart does not wait.
+    /// Like [`ProcessTable::track`], for inbound connections. Only suspected duplicates wait for verification.
     pub(super) async fn admit(
         &self,
         hello: &Hello,
@@ -131,7 +131,7 @@ impl ProcessTable {
         }
     }
 
-    /// Waits for claims whose verification must start. Cancel safe.
+    /// Waits for new claims to verify. Cancel safe.
     pub(super) async fn new_claims(&self) -> Vec<Claim> {
         self.arrived.notified().await;
         std::mem::take(&mut self.state().new)
@@ -157,7 +157,7 @@ impl ProcessTable {
         }
     }
 
-    /// Forgets a process that seems to have ended; true if it did.
+    /// Removes a process that appears to have exited. Returns whether it was removed.
     pub(super) fn forget_unused(&self, claim: Claim) -> bool {
         let claims = &mut self.state().claims;
         let is_unused =
@@ -180,7 +180,7 @@ impl State {
     }
 }
 
-/// Waits until the process of a connection has turned out to be a duplicate.
+/// Waits until the remote process is identified as a duplicate.
 pub(super) async fn exposed(verdict: Option<VerdictReceiver>) {
     let is_duplicate = |verdict: &Verdict| matches!(verdict, Verdict::Duplicate(_));
     if let Some(mut verdict) = verdict

@@ -1,6 +1,6 @@
-//! Reads and writes frames: length, CRC-32C and bytes; all numbers little-endian.
+//! Reads and writes frames, each with a little-endian length, a CRC-32C and a payload.
 //!
-//! It never trusts a length before it has checked the limit, and never returns bytes with a wrong checksum.
+//! Lengths are checked against the limit before use, and a payload is returned only if its checksum matches.
 
 use almadia_consensus::FRAME_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -20,10 +20,10 @@ const GROWTH: usize = 4;
 /// An error from reading or writing a frame.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FrameError {
-    /// The connection broke.
+    /// An I/O error occurred on the connection.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The frame is over the limit.
+    /// The frame exceeds the maximum length.
     #[error("frame of {len} bytes exceeds the limit of {max} bytes")]
     TooLong {
         /// The announced length.
@@ -49,8 +49,8 @@ impl FrameError {
 /// Writes a frame's header.
 ///
 /// # Errors
-/// [`FrameError::TooLong`]: the peer would close the connection anyway. It is a bug of the sender, but losing a connection is better than
-/// losing the member.
+/// [`FrameError::TooLong`] if the peer would reject the frame. This indicates a bug in the sender, but closing the
+/// connection is preferable to a panic.
 pub(super) fn put_header(buffer: &mut impl BufMut, frame: &[u8]) -> Result<(), FrameError> {
     let (len, max) = (frame.len(), FRAME_BYTES_MAX);
     if len > max {
@@ -71,8 +71,8 @@ pub(super) async fn read_one(reader: &mut (impl AsyncRead + Unpin), max: usize) 
     checked(bytes.into(), checksum)
 }
 
-/// Reads frames with as few system calls as possible. The frames share the buffer they were read into: a caller that keeps one for long
-/// must copy it, else a small frame keeps 64 KiB in memory.
+/// A buffered frame reader that minimizes system calls. Frames reference the shared read buffer, so callers must copy
+/// long-lived frames to avoid pinning 64 KiB each.
 pub(super) struct FrameReader<R> {
     reader: R,
     buffer: BytesMut,
@@ -86,8 +86,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Returns the next frame; `None` when the stream ends between two frames. May be dropped while it waits: the bytes read so far stay in
-    /// the buffer.
+    /// Returns the next frame, or `None` if the stream ends at a frame boundary. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
         loop {
             let wanted = match self.buffer.first_chunk::<HEADER_BYTES>() {
@@ -173,7 +172,7 @@ mod tests {
         assert!(matches!(end, Err(FrameError::TooLong { .. })));
     }
 
-    /// Announces 8 MiB and sends ten bytes.
+    /// The header declares 8 MiB, but only ten bytes follow.
     #[test]
     fn buffer_grows_only_with_received_bytes() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -195,7 +194,7 @@ mod tests {
             prop_assert_eq!(read, frames);
         }
 
-        /// A changed byte never changes a returned frame: frames before it arrive, none after it does.
+        /// Frames before a corrupted byte are delivered intact, and no later frame is delivered.
         #[test]
         fn corruption_is_detected(
             frames in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 1..50), 1..8),

@@ -1,6 +1,6 @@
-//! Exchanges the first frame in each direction of a stream.
+//! Performs the peer handshake by exchanging hello frames.
 //!
-//! The rules are in `almadia_member::handshake`.
+//! The validation rules are in `almadia_member::handshake`.
 
 use super::LocalPeer;
 use super::duplicates::{DuplicateError, VerdictReceiver};
@@ -13,28 +13,28 @@ use almadia_member::handshake::{
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
-/// The reason that an isolated peer receives.
+/// The rejection message sent to an isolated peer.
 const CUT_OFF: &str = "cut off by fault injection";
 
-/// Why a handshake failed.
+/// An error from the peer handshake.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
-    /// The connection broke or carries other data than frames.
+    /// The connection failed or delivered an invalid frame.
     #[error(transparent)]
     Frame(#[from] FrameError),
     /// The first frame is invalid.
     #[error(transparent)]
     Hello(#[from] HelloError),
-    /// The members do not match.
+    /// The peer's protocol version or identity does not match.
     #[error(transparent)]
     Refused(#[from] HelloRefusal),
-    /// The other side runs on a copy of a member's data directory.
+    /// The peer runs on a copy of a member's data directory.
     #[error(transparent)]
     Duplicate(#[from] DuplicateError),
     /// The peer rejected the connection.
     #[error("{0}")]
     RefusedByPeer(String),
-    /// The other side knows that this member was removed from its cluster.
+    /// The peer reported that this member was removed from the cluster.
     #[error("this member was removed from the cluster")]
     RemovedByPeer,
     /// This member is isolated from the peer by fault injection.
@@ -43,12 +43,12 @@ pub(super) enum HandshakeError {
 }
 
 impl HandshakeError {
-    /// Returns true if the other side hung up before it had sent a whole frame.
+    /// Returns true if the peer closed the connection before sending a complete frame.
     pub(super) fn is_hang_up(&self) -> bool {
         matches!(self, Self::Frame(FrameError::Io(_)))
     }
 
-    /// Returns true if one side refused the other; false when the connection failed.
+    /// Returns true if either side rejected the handshake, as opposed to a connection failure.
     pub(super) fn is_refusal(&self) -> bool {
         matches!(
             self,
@@ -61,20 +61,20 @@ impl HandshakeError {
     }
 }
 
-/// Why a member opens a connection.
+/// The purpose of an outbound connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// To carry the lane named in the hello.
+    /// Carries the lane named in the hello.
     Lane,
-    /// To carry the lane, and to join the cluster that the peer belongs to.
+    /// Carries the lane for a member that is joining the peer's cluster.
     Join,
-    /// For the listener to keep as a reverse connection.
+    /// Provides the peer with a reverse connection.
     Offer,
-    /// To identify the process at an address.
+    /// Identifies the process listening at an address.
     Probe,
 }
 
-/// The other side of a completed handshake.
+/// The peer's identity, as established by the handshake.
 pub(super) struct RemotePeer {
     pub(super) hello: Hello,
     /// The peer's process, or `None` if it runs an earlier release.

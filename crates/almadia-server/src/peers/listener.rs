@@ -37,10 +37,10 @@ pub struct AcceptedPipe {
     pub pipe: Pipe,
 }
 
-/// Receives accepted pipes; called on the peer runtime, must not block.
+/// A callback for accepted pipes. It runs on the peer runtime and must not block.
 pub type Accept = Arc<dyn Fn(AcceptedPipe) + Send + Sync>;
 
-/// The sockets for peers, bound but not served yet.
+/// Peer listening sockets that are bound but not yet accepting connections.
 #[derive(Debug)]
 pub struct PeerListener {
     listeners: Vec<BoundListener>,
@@ -103,12 +103,12 @@ impl PeerListener {
         self
     }
 
-    /// The bound addresses, with the ports that the system chose for port 0.
+    /// Returns the bound addresses, with the assigned port in place of port 0.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Serves until dropped.
+    /// Accepts peer connections until the future is dropped.
     pub async fn serve(self, accept: Accept) {
         let mut serving = JoinSet::new();
         let log_throttle = Arc::new(SharedLogThrottle::default());
@@ -203,8 +203,8 @@ impl Host {
         });
     }
 
-    /// Performs the TLS handshake, if there is one: the peer needs a trusted certificate, and must come from an address that the
-    /// certificate names. Also returns [`OfferedConnection::is_secure`].
+    /// Performs the TLS handshake if TLS is enabled. The peer must present a trusted certificate that matches its
+    /// source address. Also returns [`OfferedConnection::is_secure`].
     async fn secure(&self, stream: Socket, peer: &Address) -> Result<(PeerStream, bool), HandshakeFailure> {
         let Some(tls) = &self.tls else {
             return Ok((PeerStream::Plain(stream), false));

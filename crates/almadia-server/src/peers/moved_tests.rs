@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Member 2, which listens nowhere and has dialed member 1.
+/// Member 2, which has no listener and has dialed member 1.
 struct MovedPeer {
     who: LocalPeer,
     accepted: mpsc::UnboundedReceiver<AcceptedPipe>,
@@ -20,7 +20,7 @@ struct MovedPeer {
 }
 
 impl MovedPeer {
-    /// Waits until `one` holds its offer.
+    /// Starts the peer and waits until `one` holds a reverse connection from it.
     async fn offering_to(one: &TestListener, scheme: &str, files: Option<&TlsFiles>) -> Self {
         let who = LocalPeer::new(&identity(2, 7));
         let tls = files.map(|files| Arc::new(Connector::for_tests(files)));
@@ -46,7 +46,7 @@ impl MovedPeer {
     }
 }
 
-/// The old address of a member, where no connection is possible.
+/// Returns an unreachable address that represents a member's previous location.
 fn gone(member: u64, scheme: &str) -> PeerAddress {
     PeerAddress {
         member: MemberId(member),
@@ -121,7 +121,7 @@ async fn https_reverse_connection_requires_verified_peer() {
 }
 
 #[tokio::test]
-async fn member_with_tls_offers_no_plain_connection() {
+async fn tls_member_opens_no_plaintext_reverse_connection() {
     let office = TestCa::new();
     office.issue("m2", &["127.0.0.1"], Purpose::Peer);
     let tls = Arc::new(Connector::for_tests(&office.mutual(Scope::Peer, "m2")));

@@ -1,7 +1,7 @@
-//! Moves frames between a connection and a pipe, until either ends.
+//! Forwards frames between a connection and a pipe until either is closed.
 //!
-//! One task for each connection; reading and writing do not wait for each other. All queued frames leave in one write; a full pipe stops
-//! the reading, so that the other side's sender waits. It never logs a frame.
+//! Each connection has one task, which reads and writes concurrently. Queued frames are batched into one write. A full
+//! pipe suspends reading, which applies backpressure to the peer. Frame contents are never logged.
 
 use super::duplicates::{self, VerdictReceiver};
 use super::frame::{FrameError, FrameReader, put_header};
@@ -24,14 +24,14 @@ const WRITE_BYTES_MAX: usize = 256 * 1024;
 /// Frames of at least this size are written directly instead of being copied.
 const COPY_BYTES_MAX: usize = 32 * 1024;
 
-/// Frames queued in each direction of a snapshot connection; at the limit the sender waits. Its frames are chunks of 512 KiB, and
-/// only this queue limits how many of them are in memory.
+/// Queue capacity in each direction of a snapshot connection. The sender blocks when the queue is full, which is the
+/// only limit on the number of 512 KiB chunks in memory.
 const SNAPSHOT_FRAMES_MAX: usize = 4;
 
-/// A value that lives as long as the connection (the permit of an accepted one).
+/// A resource held for the lifetime of a connection, such as an inbound connection's permit.
 pub(super) type ConnectionResource = Box<dyn std::any::Any + Send>;
 
-/// Signals the isolation from the connection's peer, or that the peer is a duplicate.
+/// Signals that a connection must close because its peer is isolated or is a duplicate.
 pub(super) struct IsolationWatch {
     pub(super) cuts: watch::Receiver<PeerIsolation>,
     pub(super) peer: MemberId,
@@ -39,7 +39,7 @@ pub(super) struct IsolationWatch {
 }
 
 impl IsolationWatch {
-    /// Returns when the member is isolated from this peer.
+    /// Waits until the member is isolated from this peer.
     async fn begun(mut self) {
         if self.cuts.wait_for(|cut| cut.is_from(self.peer)).await.is_err() {
             // The sender is gone: no isolation can follow.
@@ -48,8 +48,8 @@ impl IsolationWatch {
     }
 }
 
-/// Makes the pipe of a connection after its handshake. The connection ends when the pipe is dropped, when the other side ends it, or when
-/// the member is isolated from the peer.
+/// Creates the pipe for an established connection. The connection closes when the pipe is dropped, the peer
+/// disconnects, or the member is isolated from the peer.
 pub(super) fn start(
     stream: PeerStream,
     peer: Address,
@@ -86,7 +86,7 @@ fn report(end: Result<(), FrameError>, peer: &Address) {
     }
 }
 
-/// Both directions of a plain connection work without a lock between them; with TLS they share their state.
+/// Runs the read and write halves of a connection. Only TLS connections need a lock between the halves.
 async fn run(
     stream: PeerStream,
     outgoing: mpsc::Receiver<Bytes>,
@@ -143,7 +143,7 @@ async fn move_frames(
     }
 }
 
-/// Returns when the other side ends the stream. Frames without a receiver are dropped.
+/// Reads frames until the peer closes the stream. Frames are discarded if the receiver was dropped.
 async fn read_frames(
     reader: impl AsyncRead + Unpin,
     incoming: mpsc::Sender<Bytes>,
@@ -157,7 +157,7 @@ async fn read_frames(
     Ok(())
 }
 
-/// Returns when the pipe's sender (or the other side) is gone, all queued frames are written, and the other side knows of the end.
+/// Writes frames until the sender is dropped or the peer disconnects, then drains the queue and shuts down the writer.
 async fn write_frames(
     mut writer: impl AsyncWrite + Unpin,
     mut outgoing: mpsc::Receiver<Bytes>,

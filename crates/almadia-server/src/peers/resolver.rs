@@ -1,6 +1,6 @@
-//! Resolves host names, without a cache, at each connection.
+//! Resolves host names on every connection attempt, without caching.
 //!
-//! A pod that comes back has another address behind the same name.
+//! A restarted pod keeps its name but gets a new address.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -14,7 +14,7 @@ pub type ResolveFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>
 
 /// Resolves host names.
 pub trait Resolve: Debug + Send + Sync {
-    /// Returns all addresses, of IPv4 and IPv6, in the order in which to try them.
+    /// Returns all IPv4 and IPv6 addresses, in the order in which to try them.
     fn resolve(&self, host: &str, port: u16) -> ResolveFuture;
 }
 

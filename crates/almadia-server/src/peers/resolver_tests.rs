@@ -59,7 +59,7 @@ async fn peer_is_found_after_address_change() {
     assert_eq!(*records.asked.lock().unwrap(), ["m2.peers:2380"; 3]);
 }
 
-/// Old records linger: an unused address, or one that another member has now, does not hide the right one.
+/// Stale DNS records that point to an unused address or to another member do not prevent the connection.
 #[tokio::test]
 async fn every_address_of_a_name_is_tried() {
     let records = Arc::new(Records::default());
@@ -76,7 +76,7 @@ async fn every_address_of_a_name_is_tried() {
     assert!(matches!(refused, Err(DialError::Refused { .. })), "{refused:?}");
 }
 
-/// Dual stack: a name with an address of each family leads to the peer by the one that answers, whichever comes first.
+/// A name with IPv4 and IPv6 addresses connects through whichever is reachable, regardless of their order.
 #[tokio::test]
 async fn dual_stack_name_works_with_either_family() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {

@@ -1,8 +1,8 @@
-//! Keeps the connections that peers offer for the case that they cannot be dialed.
+//! Tracks reverse connections, which are the fallback for peers that cannot be dialed.
 //!
-//! A member that returns at a new address can dial its peers, but they cannot dial it. So each member keeps one idle connection open to
-//! every peer that it has dialed. When a dial of that peer fails, the peer sends its hello over this connection instead, and the member
-//! opens the next. This file holds the state of both sides; `dialer.rs` opens and uses the connections.
+//! A member that restarts at a new address can dial its peers, but they cannot dial it. Each member therefore offers an
+//! idle connection to every peer that it has dialed. If the peer's own dial fails, it uses that connection, and the
+//! member offers another. This module holds the state of both sides; `dialer.rs` opens and uses the connections.
 
 use super::CONNECT_MAX;
 use super::socket::{Address, PeerStream};
@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, timeout_at};
 
-/// A connection that a peer has offered, after all checks of an accepted connection.
+/// A reverse connection from a peer that has passed all checks for inbound connections.
 #[derive(Debug)]
 pub(super) struct OfferedConnection {
     pub stream: PeerStream,
@@ -27,7 +27,7 @@ pub(super) struct OfferedConnection {
 }
 
 impl OfferedConnection {
-    /// A peer sends nothing before it gets a hello, so anything that can be read is the connection's end.
+    /// Returns whether the connection is open. The peer sends nothing before our hello, so readable means closed.
     fn is_open(&mut self) -> bool {
         let (mut byte, mut context) = ([0], Context::from_waker(Waker::noop()));
         let read = Pin::new(&mut self.stream).poll_read(&mut context, &mut ReadBuf::new(&mut byte));
@@ -39,21 +39,21 @@ impl OfferedConnection {
 #[derive(Clone, Debug)]
 pub(super) struct Route {
     pub address: Address,
-    /// The host that the peer's certificate must be for; `None` without TLS.
+    /// The host name that the peer's certificate must match, or `None` without TLS.
     pub tls_host: Option<String>,
 }
 
-/// Counts a dialed connection as open for as long as it lives.
+/// A reference count held by each open outbound connection.
 pub(super) type RouteUse = Arc<()>;
 
 #[derive(Debug)]
 enum Slot {
     Ready(OfferedConnection),
-    /// The connection was taken; the peer's next one is expected until then.
+    /// The connection was used, and a replacement is expected before this deadline.
     Expected(Instant),
 }
 
-/// The offers to this member, and the peers that it makes offers to.
+/// Reverse connections received from peers, and the routes for opening reverse connections to them.
 #[derive(Debug, Default)]
 pub(super) struct ReverseConnections {
     offered: Mutex<BTreeMap<MemberId, Slot>>,
@@ -62,7 +62,7 @@ pub(super) struct ReverseConnections {
 }
 
 impl ReverseConnections {
-    /// Keeps a peer's offer in place of its previous one, and forgets the offers of peers that are gone.
+    /// Stores a peer's reverse connection, replacing the previous one, and discards those of disconnected peers.
     pub(super) fn keep(&self, peer: MemberId, offered: OfferedConnection) {
         let mut slots = self.slots();
         slots.retain(|_, slot| match slot {
@@ -73,7 +73,7 @@ impl ReverseConnections {
         self.arrived.notify_waiters();
     }
 
-    /// Takes the peer's offer. Waits for one only if another dial has just taken the previous one: lanes are dialed at the same time.
+    /// Takes the peer's reverse connection. Waits for a replacement only if another lane's dial has just taken it.
     pub(super) async fn take(&self, peer: MemberId, needs_tls: bool) -> Option<OfferedConnection> {
         loop {
             let arrived = self.arrived.notified();
@@ -112,12 +112,12 @@ impl ReverseConnections {
         used
     }
 
-    /// The route to a peer that gets offers.
+    /// Returns the route for opening reverse connections to `peer`.
     pub(super) fn route(&self, peer: MemberId) -> Option<Route> {
         self.routes.borrow().get(&peer).map(|(route, _)| route.clone())
     }
 
-    /// Ends the offers to a peer unless a dialed connection to it is open; true if it did.
+    /// Removes the route to `peer` unless an outbound connection to it is open. Returns whether it was removed.
     pub(super) fn forget_unused(&self, peer: MemberId) -> bool {
         self.routes.send_if_modified(|routes| {
             let is_unused = routes

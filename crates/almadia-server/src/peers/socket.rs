@@ -13,15 +13,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::{client, server};
 
-/// An idle connection is probed after this time, and then at this interval.
+/// TCP keepalive idle time and probe interval.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
-/// Probes without an answer after which a connection is dead.
+/// Number of unanswered keepalive probes before the connection is closed.
 const KEEPALIVE_PROBES: u32 = 3;
 
-/// Sent bytes without a confirmation for this long end the connection (`TCP_USER_TIMEOUT`): a machine that lost its power sends nothing,
-/// and the kernel alone would try for a quarter of an hour.
-/// Other systems lack the option, so there only the timeouts of requests end such a connection early.
+/// `TCP_USER_TIMEOUT`: how long sent data may remain unacknowledged before the connection is closed. By default, the
+/// kernel retransmits to a powered-off machine for about 15 minutes. On systems without this option, only request
+/// timeouts close such a connection sooner.
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
 
@@ -37,7 +37,7 @@ pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// The address of the other end of a connection between members.
+/// The remote address of a peer connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Address {
     /// A TCP address.
@@ -47,7 +47,7 @@ pub(super) enum Address {
 }
 
 impl Address {
-    /// The host: the same for all connections of one machine.
+    /// Returns the host part, which is the same for all connections from one machine.
     pub(super) fn host(&self) -> String {
         match self {
             Self::Net(address) => address.ip().to_string(),
@@ -55,7 +55,7 @@ impl Address {
         }
     }
 
-    /// Connects, and configures the connection.
+    /// Connects to this address and sets the socket options.
     pub(super) async fn connect(&self) -> io::Result<Socket> {
         match self {
             Self::Net(address) => {
@@ -89,7 +89,7 @@ pub(super) enum PeerStream {
     Dialed(Box<client::TlsStream<Socket>>),
 }
 
-/// Only for the handshake; afterwards both directions have their own half.
+/// Used only during the handshake. The stream is then split into read and write halves.
 impl AsyncRead for PeerStream {
     fn poll_read(
         self: Pin<&mut Self>,

@@ -1,6 +1,6 @@
-//! Tests the transport over loopback: order, size, back-pressure, invalid connections.
+//! Tests frame ordering, size limits, backpressure and invalid connections over loopback.
 //!
-//! The system chooses the ports.
+//! All listeners use ephemeral ports.
 
 use super::*;
 use almadia_command::{ClusterId, GroupId};
@@ -25,7 +25,7 @@ pub(super) fn identity(member: u64, cluster: u64) -> Identity {
     }
 }
 
-/// A listening member. Dropping it stops the listening.
+/// A member that accepts peer connections until dropped.
 pub(super) struct TestListener {
     pub(super) who: LocalPeer,
     address: SocketAddr,
@@ -89,7 +89,7 @@ impl TestListener {
     }
 }
 
-/// A connected pair: the pipe that member 1 has dialed, and the one that member 2 has accepted.
+/// Connects member 1 to member 2 and returns both ends of the pipe.
 async fn pair() -> (Pipe, AcceptedPipe, TestListener) {
     let mut two = listen(identity(2, 7)).await;
     let dialer = PeerDialer::new(LocalPeer::new(&identity(1, 7)));
@@ -146,7 +146,7 @@ async fn maximum_size_frame_is_delivered() {
     assert_eq!(theirs.pipe.receive.recv().await, Some(numbered(10, 4)));
 }
 
-/// A receiver that takes no frame makes the sender wait, with bounded memory; no frame is lost.
+/// A stalled receiver blocks the sender, so memory stays bounded and no frame is lost.
 #[tokio::test]
 async fn full_pipe_applies_backpressure() {
     let (ours, mut theirs, _two) = pair().await;
@@ -172,7 +172,7 @@ async fn full_pipe_applies_backpressure() {
 
 /// A snapshot transfer holds only a few chunks in memory, on both sides, however slow the receiver is.
 #[tokio::test]
-async fn snapshot_connection_queues_few_frames() {
+async fn snapshot_connection_queue_is_bounded() {
     // Both queues, the batch that is being written, and the kernel's socket buffers, which hold up to 38 MiB by default.
     const CHUNKS_MAX: u32 = 120;
     let mut two = listen(identity(2, 7)).await;
@@ -193,7 +193,6 @@ async fn snapshot_connection_queues_few_frames() {
     }
 }
 
-/// Frames that were queued before a pipe is dropped still arrive; then the other side learns of the end.
 #[tokio::test]
 async fn dropping_a_pipe_flushes_queued_frames() {
     let (ours, mut theirs, _two) = pair().await;
@@ -338,7 +337,7 @@ async fn invalid_connections_are_closed() {
     assert_eq!(two.accepted.recv().await.unwrap().lane, Lane::Forward);
 }
 
-/// Garbage after a good handshake ends the pipe; frames before it arrive.
+/// Frames sent before the invalid bytes are still delivered.
 #[tokio::test]
 async fn garbage_after_handshake_closes_the_pipe() {
     let mut two = listen(identity(2, 7)).await;
@@ -385,13 +384,13 @@ async fn oldest_idle_connection_is_closed_at_limit() {
     assert_eq!(strangers.refused.load(Ordering::Relaxed), 1, "and nobody else");
 }
 
-/// Invalid clients that connect at the same time, each again as soon as it is disconnected.
+/// Number of concurrent invalid clients, each of which reconnects immediately.
 const FLOODS: usize = 16;
 
-/// The time limit for a member to connect meanwhile.
+/// Deadline for a member to connect during the flood.
 const DIAL_MAX: Duration = Duration::from_secs(1);
 
-/// A steady flood of invalid connections, beside as many silent ones as possible: members still connect all the time.
+/// Members can connect during a flood of invalid connections, even with the maximum number of idle ones open.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_flood_does_not_lock_out_members() {
     let mut two = listen(identity(2, 7)).await;
@@ -446,7 +445,7 @@ async fn idle_handshake_times_out() {
 
 /// Established connections have their own limit. Further ones are closed until a slot is freed.
 #[tokio::test]
-async fn connections_of_members_are_bounded() {
+async fn established_peer_connections_are_limited() {
     let urls = ["http://127.0.0.1:0".to_owned()];
     let bound = PeerListener::bind(&urls, LocalPeer::new(&identity(2, 7)), None).await;
     let listener = bound.unwrap().with_connections_max(1);
@@ -470,7 +469,7 @@ async fn connections_of_members_are_bounded() {
     }
 }
 
-/// Isolation ends open connections and refuses new ones, in both directions; when it is over, all connections work again.
+/// Isolation closes existing connections and rejects new ones in both directions, until it is lifted.
 #[tokio::test]
 async fn isolated_member_has_no_connections() {
     let (mut ours, mut theirs, two) = pair().await;
@@ -488,7 +487,7 @@ async fn isolated_member_has_no_connections() {
     assert!(outwards.dial(one.as_peer(1), Lane::Control).await.is_ok());
 }
 
-/// An isolation from one peer leaves the connections to others as they are, and works in both directions.
+/// Isolation from one peer applies in both directions.
 #[tokio::test]
 async fn isolation_from_one_peer_does_not_affect_others() {
     let (mut ours, mut theirs, two) = pair().await;

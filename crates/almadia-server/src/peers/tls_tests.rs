@@ -1,4 +1,4 @@
-//! Tests the transport with TLS: trust in both directions, frames, invalid connections.
+//! Tests mutual authentication, frame delivery and invalid connections on the TLS peer transport.
 
 use super::tests::{TestListener, identity, listen_with};
 use super::*;
@@ -201,7 +201,7 @@ async fn dialer_rejects_revoked_member() {
     );
 }
 
-/// Invalid bytes and plain text end the connection and nothing else; a good certificate does not help a member of another cluster.
+/// Invalid bytes and plaintext close only that connection. Another cluster's member is rejected despite valid TLS.
 #[tokio::test]
 async fn invalid_connections_do_not_affect_members() {
     let office = office();
@@ -232,7 +232,7 @@ async fn invalid_connections_do_not_affect_members() {
     assert_eq!(two.accepted.recv().await.unwrap().from, MemberId(1));
 }
 
-/// `unix://` and `unixs://`: members on one machine talk through a socket file as they do over the network.
+/// Covers both `unix://` and `unixs://`.
 #[tokio::test]
 async fn members_connect_over_unix_sockets() {
     let office = office();

@@ -1,4 +1,4 @@
-//! Drives log and store on their own threads, and explains repairs of a data directory.
+//! Runs the WAL and store threads, and adds advice to data directory errors.
 
 use super::ServerError;
 use crate::metrics::{LogTimer, LogTimes};
@@ -16,10 +16,10 @@ use std::path::Path;
 use std::sync::Arc;
 use tracing::error;
 
-/// One thread for the log, one for the store.
+/// Runs the WAL and the store on one dedicated thread each.
 pub(super) struct StorageThreads {
     paging: Arc<PagingBudget>,
-    /// How long the log's writes and syncs took.
+    /// WAL write and sync latencies.
     pub(super) log_times: LogTimes,
     log: Option<WalThread>,
 }

@@ -6,7 +6,7 @@ use almadia_command::{Command, Kind, Put, Range};
 use std::path::Path;
 use std::time::Duration;
 
-/// Addresses on free ports of this machine.
+/// Returns URLs with unused local ports.
 fn free_urls(count: usize) -> Vec<String> {
     let held: Vec<_> = (0..count)
         .map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap())
@@ -154,7 +154,6 @@ fn start_fails_if_directory_or_port_is_in_use() {
     assert!(matches!(refused, Some(ServerError::Identity(_))));
 }
 
-/// `--leader-label`: the leader's pod is labelled while it serves.
 #[test]
 fn leader_pod_is_labelled() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,7 +1,7 @@
-//! Reads the target size from a file with one number.
+//! Reads the target size from a file that contains a single number.
 //!
-//! The file is read twice a second. That works with mounted ConfigMaps too, where Kubernetes replaces files by links. An
-//! unreadable file changes nothing.
+//! The file is polled twice a second, which also works for mounted ConfigMaps, where Kubernetes swaps symlinks. If the
+//! file is unreadable, the last size stays in effect.
 
 use super::tell_if_new;
 use almadia_identity::MEMBERS_MAX;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The permission that the pod's account needs.
+/// The RBAC permission that the pod's service account requires.
 const RIGHT: RbacPermission = RbacPermission {
     verbs: "get and watch",
     kind: "StatefulSet",
@@ -25,11 +25,11 @@ const WATCH_SECONDS: u64 = 30;
 /// Client-side timeout of a watch.
 const WATCH_MAX: Duration = Duration::from_secs(40);
 
-/// Pauses between attempts. They grow while attempts fail or watches end early.
+/// Retry backoff bounds. The delay grows while requests fail or watches end early.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// Follows the object until it is aborted.
+/// Watches the StatefulSet until the task is aborted.
 pub(super) async fn follow(source: Source, tell: watch::Sender<Option<u32>>) {
     let from = from(&source);
     let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
@@ -57,7 +57,7 @@ pub(super) async fn follow(source: Source, tell: watch::Sender<Option<u32>>) {
     }
 }
 
-/// Gets the object once.
+/// Fetches the StatefulSet once and publishes its size.
 pub(super) async fn get(source: &Source, tell: &watch::Sender<Option<u32>>) -> Result<(), String> {
     let Source { namespace, name, .. } = source;
     let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}");
@@ -72,7 +72,7 @@ fn from(source: &Source) -> String {
     format!("StatefulSet {}/{}", source.namespace, source.name)
 }
 
-/// Gets the object once, then follows its changes until the watch ends.
+/// Fetches the StatefulSet, then publishes size changes until the watch ends.
 async fn look(source: &Source, tell: &watch::Sender<Option<u32>>) -> Result<(), String> {
     // Unlike the watch, this reports a missing object.
     get(source, tell).await?;
@@ -99,18 +99,18 @@ async fn look(source: &Source, tell: &watch::Sender<Option<u32>>) -> Result<(), 
 /// Parses the size from a StatefulSet.
 ///
 /// # Errors
-/// The reason, in one line.
+/// Returns a one-line error message.
 pub fn size_of(object: &[u8]) -> Result<u32, String> {
     let object: Value =
         serde_json::from_slice(object).map_err(|error| format!("cannot parse the StatefulSet: {error}"))?;
     replicas(&object)
 }
 
-/// Parses the size from a watch event; `None` when the watch is over. A deleted StatefulSet stops its pods, but removes no
-/// member.
+/// Parses the size from a watch event, or returns `None` if the watch has ended. Deleting a StatefulSet stops its pods
+/// but does not remove members.
 ///
 /// # Errors
-/// The reason, in one line.
+/// Returns a one-line error message.
 pub fn size_after(line: &[u8]) -> Result<Option<u32>, String> {
     let event: Value =
         serde_json::from_slice(line).map_err(|error| format!("cannot parse the watch event: {error}"))?;

@@ -1,4 +1,4 @@
-//! Opens a member's certificates, and stores certificates in Kubernetes Secrets.
+//! Loads a member's certificates, and stores certificates in Kubernetes Secrets.
 
 pub mod secrets;
 

@@ -1,6 +1,6 @@
 //! Issues and renews a cluster's certificates in Kubernetes Secrets.
 //!
-//! The Secrets must exist, so that a Role can name them: `create` cannot be limited to a name.
+//! The Secrets must already exist, because RBAC cannot restrict `create` to specific resource names.
 
 use crate::config::ApiObject;
 use crate::kubernetes::{ANSWER_MAX, ApiConnection, RbacPermission};
@@ -17,13 +17,13 @@ const RIGHT: RbacPermission = RbacPermission {
     kind: "Secret",
 };
 
-/// A new CA would lock out every client at once, so it outlasts the cluster.
+/// Validity period of the CA. It must outlast the cluster, because replacing the CA would lock out all clients.
 const AUTHORITY_VALIDITY: Duration = Duration::from_secs(50 * 365 * 24 * 60 * 60);
 
-/// Returns the CA in this Secret; makes one if the Secret is empty.
+/// Returns the CA stored in the Secret, generating one if the Secret is empty.
 ///
 /// # Errors
-/// The reason, in one line.
+/// Returns a one-line error message.
 pub async fn authority(secret: &ApiObject) -> Result<IssuedCertificate, String> {
     let found = get(secret).await?;
     if let (Some(certificate), Some(key)) = (field(&found, "tls.crt"), field(&found, "tls.key")) {
@@ -34,10 +34,10 @@ pub async fn authority(secret: &ApiObject) -> Result<IssuedCertificate, String> 
     Ok(issued)
 }
 
-/// Puts a new certificate into this Secret if it needs one; true if it did.
+/// Issues a new certificate into the Secret if necessary. Returns whether the Secret was updated.
 ///
 /// # Errors
-/// The reason, in one line.
+/// Returns a one-line error message.
 pub async fn renew(
     secret: &ApiObject,
     wish: &CertificateParams,

@@ -1,4 +1,4 @@
-//! Makes valid inputs with the encoders, as a start for mutations.
+//! Generates valid encoded inputs as the seed corpus for fuzzing.
 
 use almadia_command::{
     AlarmChange, AlarmKind, AuthChange, AuthChangeKind, AuthEnable, ClusterId, Command, Compact, Compare,
@@ -29,8 +29,8 @@ fn put(key: &str, value: &[u8]) -> Command {
     .into()
 }
 
-/// Commands for every table of a manifest: a lease with a key and its remaining time, a user with a role that has a permission, an alarm, a
-/// downgrade.
+/// Returns commands that populate every manifest table: a lease with a key and a TTL checkpoint, a user with a role and
+/// a permission, an alarm, and a downgrade.
 fn tables() -> Vec<Command> {
     let grant = LeaseGrant { id: 5, ttl: 60 };
     let on_lease = Put {
@@ -218,7 +218,7 @@ pub fn store_options() -> Options {
     }
 }
 
-/// A store with some revisions, on disk as it is after a checkpoint.
+/// Creates a store with a few revisions and checkpoints it to disk.
 fn checkpointed() -> (MemDisk, DiskStore, Arc<View>) {
     let disk = MemDisk::new();
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
@@ -253,7 +253,7 @@ pub fn checkpoint() -> (MemDisk, String, String) {
     (disk, manifest, segment)
 }
 
-/// A log of a few groups, and the name of its only file.
+/// Returns a disk whose WAL has a few write groups, and the name of the only WAL file.
 pub fn log() -> (MemDisk, String) {
     let disk = MemDisk::new();
     let (wal, mut writer, _) = Wal::open(Arc::new(disk.clone()), log_options()).unwrap();
@@ -278,7 +278,7 @@ pub fn log() -> (MemDisk, String) {
     (disk, format!("wal/{}", name.unwrap()))
 }
 
-/// Small files, so that many are read in a second.
+/// Returns WAL options with small files, to keep fuzzing iterations fast.
 pub fn log_options() -> almadia_wal::Options {
     let mut options = almadia_wal::Options::new(Box::new(|| 7), Box::new(|_| {}));
     (options.segment_bytes_min, options.segment_bytes_max) = (32 * 1024, 64 * 1024);
@@ -296,7 +296,7 @@ pub fn backups() -> Vec<Vec<u8>> {
     vec![bytes]
 }
 
-/// A snapshot as it is sent: its header, its files in pieces ([`pieces`]), and its state.
+/// Returns a snapshot's encoded header, its chunk stream (see [`pieces`]) and its state.
 pub fn snapshot() -> (Bytes, Vec<u8>, Arc<View>) {
     let (_disk, mut keeper, view) = checkpointed();
     let source = keeper.snapshot(&view).unwrap();
@@ -315,7 +315,7 @@ pub fn snapshot() -> (Bytes, Vec<u8>, Arc<View>) {
     (source.header().clone(), stream, view)
 }
 
-/// File, offset and bytes of each piece of a stream; the last one may be cut.
+/// Yields the file index, offset and data of each chunk in a stream. The last chunk may be truncated.
 pub fn pieces(mut stream: &[u8]) -> impl Iterator<Item = (usize, u64, &[u8])> {
     std::iter::from_fn(move || {
         let (start, rest) = stream.split_at_checked(7)?;

@@ -1,10 +1,10 @@
-//! Feeds damaged files, frames and flags to their decoders, which must not panic.
+//! Fuzzes the decoders of files, frames and flags, which must not panic.
 //!
-//! The inputs come from disks, peers and people. The decoders of the API are tested in `almadia-etcd/tests/api/fuzz`, those of the messages
-//! between members beside the decoders (`fuzz.rs`).
+//! API decoders are fuzzed in `almadia-etcd/tests/api/fuzz`, and peer message decoders in the `fuzz.rs` next to them.
 //!
-//! Inputs are mutations of valid ones, and of inputs that were accepted on the way. Each target runs for `ALMADIA_FUZZ_SECONDS` (default 1)
-//! from `ALMADIA_FUZZ_SEED`. Checksums of whole files are corrected after a mutation, so that the code behind them is reached.
+//! Inputs are mutated from valid seeds and from previously accepted inputs. Each target runs for `ALMADIA_FUZZ_SECONDS`
+//! (default 1), seeded by `ALMADIA_FUZZ_SEED`. File checksums are recomputed after mutation, so that inputs get past
+//! checksum validation.
 #![allow(clippy::unwrap_used, reason = "a test may fail by it")]
 
 mod corpus;
@@ -96,7 +96,7 @@ fn snapshot_stream_is_installed_atomically() {
     });
 }
 
-/// The segments of a backup are read completely: every block, every record.
+/// Reads every block and record in the backup's segments.
 #[test]
 fn backup_reader_does_not_panic() {
     fuzz("backup", corpus::backups(), |bytes| {
@@ -131,7 +131,7 @@ fn log_file_reader_does_not_panic() {
     });
 }
 
-/// A manifest with a correct checksum, beside segments that do not match it.
+/// Uses manifests that have a valid checksum but do not match the segments.
 #[test]
 fn manifest_reader_does_not_panic() {
     let (disk, manifest, _) = corpus::checkpoint();
@@ -142,7 +142,7 @@ fn manifest_reader_does_not_panic() {
     });
 }
 
-/// A segment that does not match its manifest.
+/// Uses segments that do not match the manifest.
 #[test]
 fn segment_reader_does_not_panic() {
     let (disk, _, segment) = corpus::checkpoint();
@@ -164,7 +164,7 @@ fn url_parser_does_not_panic() {
     });
 }
 
-/// A name and a pattern, as flags and the pod's name give them. An accepted pattern has a name for every ordinal, including its own.
+/// Fuzzes pod names and patterns. An accepted pattern must yield a name for every ordinal, including the pod's own.
 #[test]
 fn accepted_name_pattern_covers_every_ordinal() {
     fuzz("names by pattern", corpus::patterns(), |bytes| {
@@ -209,7 +209,7 @@ fn is_taken_whole(disk: MemDisk) -> bool {
     opened.is_ok_and(|(keeper, _)| keeper.damages().is_empty())
 }
 
-/// Replaces the last four bytes with the checksum of the others.
+/// Replaces the last four bytes with the checksum of the preceding bytes.
 fn with_checksum(bytes: &[u8]) -> Vec<u8> {
     let body = &bytes[..bytes.len().saturating_sub(4)];
     [body, &crc32c(body).to_le_bytes()].concat()

@@ -90,13 +90,13 @@ impl Compactions {
         }
     }
 
-    /// The highest revision that may have been compacted at a time.
+    /// Returns an upper bound on the compacted revision at time `at_us`.
     fn possible(&self, at_us: u64) -> Revision {
         let count = self.asked.partition_point(|asked| asked.invoked_us <= at_us);
         self.highest_asked[..count].last().copied().unwrap_or(0)
     }
 
-    /// The highest revision that was certainly compacted before a time.
+    /// Returns a lower bound on the compacted revision before time `before_us`.
     fn certain(&self, before_us: u64) -> Revision {
         let count = self.done.partition_point(|(done_us, _)| *done_us < before_us);
         self.done[..count].last().map_or(0, |(_, revision)| *revision)

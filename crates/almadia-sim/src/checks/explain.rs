@@ -37,13 +37,13 @@ struct CandidateWrite {
 enum WriteEffect {
     /// Executes the request itself.
     Whole,
-    /// Creates the key that queues for a lock.
+    /// Creates the client's key in a lock queue.
     Enter(Bytes, Lease),
-    /// Deletes the key that queues for a lock.
+    /// Deletes the client's key from a lock queue.
     Leave(Bytes),
 }
 
-/// Explains the remaining revisions. One without an explanation is a finding.
+/// Finds the cause of each remaining revision, and reports those that have none.
 pub(super) fn rest(
     history: &History,
     witness: &Witness,
@@ -136,7 +136,7 @@ struct CandidateIndex {
     all: Vec<CandidateWrite>,
     by_key: BTreeMap<Bytes, Vec<usize>>,
     by_lease: BTreeMap<Lease, Vec<usize>>,
-    /// Deletes of ranges, alone or in transactions.
+    /// Candidates that delete a key range, directly or in a transaction.
     wide: Vec<usize>,
 }
 

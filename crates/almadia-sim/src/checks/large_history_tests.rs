@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 const CALLS: u64 = 1_000_000;
 const KEYS: u64 = 50;
-/// Most calls overlap with some others.
+/// Maximum call duration, chosen so that most calls overlap with others.
 const LASTING_US_MAX: u64 = 60;
 
 /// A seeded model of a fault-free cluster.

@@ -34,10 +34,10 @@ impl Default for LeaseBounds {
 /// A time in microseconds.
 type Time = u64;
 
-/// The name of a member's clock jump among the disturbances of a history.
+/// The disturbance label that marks a clock jump in a history.
 pub const CLOCK_LEAP: &str = "clock leap";
 
-/// A paused member may notice a clock jump this much later.
+/// Maximum delay before a paused member notices a clock jump.
 const LEAP_LASTS_US: Time = 10_000_000;
 
 impl LeaseBounds {

@@ -1,6 +1,6 @@
-//! Tests the linearizability check with valid, planted and random histories.
+//! Tests the linearizability checker with valid, invalid and random histories.
 //!
-//! It must accept the valid ones, find each planted violation, and judge small random ones as brute force does.
+//! It must accept valid histories, detect each injected violation, and agree with brute force on small random ones.
 
 use super::*;
 use crate::checks::brute_force;
@@ -14,7 +14,7 @@ use crate::history::{
     PutResponse, RangeRequest, Refusal, Request, UnlockRequest, UnlockResponse, range_of,
 };
 
-/// a: put at 2 and 3, deleted at 4; b: put at 5.
+/// Returns sample changes: key `a` is put at revisions 2 and 3 and deleted at 4, and `b` is put at 5.
 fn story() -> Vec<Vec<Event>> {
     vec![
         vec![put("a", "1", 2, 2, 1)],
@@ -202,7 +202,7 @@ fn lease_expiry_must_delete_all_attached_keys() {
 }
 
 #[test]
-fn lock_calls_explain_their_intermediate_writes() {
+fn intermediate_writes_are_attributed_to_lock_calls() {
     let lock = |outcome| {
         let request = LockRequest {
             name: "l".into(),

@@ -24,7 +24,7 @@ pub(super) enum LinearizationPoint {
 }
 
 impl LinearizationPoint {
-    /// The revision, if it has one.
+    /// Returns the revision at which the call took effect, if any.
     pub(super) fn revision(self) -> Option<Revision> {
         match self {
             LinearizationPoint::Write(revision)

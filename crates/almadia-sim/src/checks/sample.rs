@@ -108,12 +108,12 @@ pub(super) fn range_response(kvs: Vec<KeyValue>) -> RangeResponse {
     }
 }
 
-/// A read that found nothing.
+/// Builds a read with an empty result.
 pub(super) fn get_at(key: &str, invoked_us: u64, returned_us: u64, revision: Revision) -> Call {
     sees(key, vec![], invoked_us, returned_us, revision)
 }
 
-/// A read that returned `kvs`.
+/// Builds a read that returned `kvs`.
 pub(super) fn sees(
     key: &str,
     kvs: Vec<KeyValue>,
@@ -125,7 +125,7 @@ pub(super) fn sees(
     done(request, invoked_us, returned_us, revision, range_response(kvs))
 }
 
-/// A read at an old revision that found nothing.
+/// Builds a historical read with an empty result.
 pub(super) fn read_at(
     key: &str,
     at: Revision,

@@ -272,7 +272,7 @@ impl Compactions {
         Compactions(asked.collect())
     }
 
-    /// Whether a revision may have been compacted at a time.
+    /// Returns whether `revision` may have been compacted by time `at_us`.
     fn may_have_forgotten(&self, revision: Revision, at_us: u64) -> bool {
         let mut asked = self.0.iter();
         asked.any(|(invoked_us, compacted)| *invoked_us <= at_us && revision < *compacted)

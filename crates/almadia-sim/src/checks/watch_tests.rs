@@ -5,7 +5,7 @@ use crate::checks::execute::model_of;
 use crate::checks::sample::{compact_at, deleted, kv, list, put, watcher};
 use crate::history::{KeyValue, WatchResponse};
 
-/// a: put at 2, put at 3 (with b created), deleted at 4, put at 5; c: put at 6.
+/// Returns sample changes: key `a` is put at revisions 2, 3 and 5 and deleted at 4, `b` is put at 3, and `c` at 6.
 fn story() -> Witness {
     Witness::of(vec![
         vec![put("a", "1", 2, 2, 1)],

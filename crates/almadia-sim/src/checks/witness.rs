@@ -32,7 +32,7 @@ impl Witness {
         self.changes.get(place).map(Vec::as_slice)
     }
 
-    /// Revisions with their changes, in order.
+    /// Iterates over the revisions and their events, in order.
     pub fn iter(&self) -> impl Iterator<Item = (Revision, &[Event])> {
         (EMPTY_REVISION + 1..).zip(self.changes.iter().map(Vec::as_slice))
     }

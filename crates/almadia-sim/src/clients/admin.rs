@@ -12,14 +12,14 @@ use bytes::Bytes;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Kept small so that changes conflict.
+/// Number of users, kept small so that changes conflict.
 const USERS: u64 = 4;
 const ROLES: u64 = 3;
 
 /// Maximum pause between changes.
 const PAUSE_MS_MAX: u64 = 700;
 
-/// Changes users and roles until the run stops it.
+/// Changes users and roles until the run ends.
 pub(super) async fn administer(common: SharedClientState, mut rng: SeededRng) {
     let mut passwords = 0;
     while !common.stops() {

@@ -22,12 +22,12 @@ pub(super) const ROOT: &str = "root";
 /// A user without a role.
 pub(super) const GUEST: &str = "guest";
 
-/// Returns whether this seed enables authentication, as two in nine do.
+/// Returns whether this seed enables authentication. Two in nine seeds do.
 pub(super) fn is_in_run(seed: u64) -> bool {
     matches!(seed % 9, 5 | 7)
 }
 
-/// Adds the users and enables authentication. Returns an index at which it is enabled; `None` if the run stops first.
+/// Adds the users and enables authentication. Returns a log index at which it is enabled, or `None` if the run ends.
 pub(super) async fn enable(common: &SharedClientState, rng: &mut SeededRng) -> Option<LogIndex> {
     // With the longer delays, some members are down or partitioned and miss the change.
     sleep(Duration::from_secs(*rng.pick(&[0, 0, 5, 12]))).await;
@@ -48,7 +48,7 @@ pub(super) async fn enable(common: &SharedClientState, rng: &mut SeededRng) -> O
     apply(common, rng, AuthChangeKind::Enable(AuthEnable { token_secret })).await
 }
 
-/// The actor of administrative commands, for which the auth revision does not matter.
+/// Returns the actor for administrative commands, which is independent of the auth revision.
 pub(super) fn root_actor() -> Actor {
     Actor {
         user: ROOT.to_owned(),
@@ -56,7 +56,7 @@ pub(super) fn root_actor() -> Actor {
     }
 }
 
-/// A connection with the certificate of `user`, if there is one.
+/// Opens a connection, authenticated with the certificate of `user` if one is given.
 pub(super) fn connect(
     edge: ApiService<Member>,
     user: Option<&'static str>,
@@ -69,8 +69,8 @@ pub(super) fn connect(
     })
 }
 
-/// The entry as its client would have proposed it with authentication disabled: a client cannot know on which side of
-/// the change its request falls.
+/// Normalizes an entry to its form with authentication disabled, because a client cannot know whether its request is
+/// processed before or after authentication is enabled.
 pub(crate) fn as_if_disabled(mut entry: Entry) -> Entry {
     let author = Author::decode(entry.author.clone()).unwrap_or_default();
     if author.user == ROOT && entry.command.actor.take().is_some() {
@@ -79,7 +79,7 @@ pub(crate) fn as_if_disabled(mut entry: Entry) -> Entry {
     entry
 }
 
-/// Repeats a change until it is acknowledged.
+/// Retries an auth change until it is acknowledged.
 async fn apply(common: &SharedClientState, rng: &mut SeededRng, kind: AuthChangeKind) -> Option<LogIndex> {
     let command = Command {
         kind: Some(Kind::Auth(AuthChange { kind: Some(kind) })),

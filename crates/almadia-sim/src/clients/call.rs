@@ -107,7 +107,7 @@ impl WatchStream {
     /// Opens a watcher.
     ///
     /// # Errors
-    /// The error of the member or the connection.
+    /// Returns the member's error or a connection error.
     pub async fn open(channel: impl Channel, request: pb::WatchCreateRequest) -> Result<Self, Status> {
         let (requests, asked) = mpsc::channel(ASKED_MAX);
         let create = watch_request(RequestUnion::CreateRequest(request));
@@ -117,7 +117,7 @@ impl WatchStream {
         Ok(Self { responses, requests })
     }
 
-    /// The next response; none once the stream has ended, for whatever reason.
+    /// Returns the next response, or `None` once the stream has ended or failed.
     pub async fn next(&mut self) -> Option<pb::WatchResponse> {
         self.responses.message().await.ok().flatten()
     }

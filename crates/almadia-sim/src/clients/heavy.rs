@@ -35,7 +35,7 @@ impl Clients {
         }
     }
 
-    /// Sends a transaction through the log that sorts the callers' keys `count` times, and changes nothing.
+    /// Sends a transaction through the log that runs `count` sorted range scans and writes nothing.
     pub(crate) fn send_scans(&mut self, world: &World, machine: usize, count: u64) {
         let scan = Range {
             key: "k".into(),
@@ -63,7 +63,7 @@ impl Clients {
     }
 }
 
-/// Renews [`PERSISTENT_LEASE`] on all machines, without waiting for responses, until the run stops it.
+/// Renews [`PERSISTENT_LEASE`] on all machines, without waiting for responses, until the run ends.
 pub(super) async fn hold_persistently(common: SharedClientState) {
     let mut is_granted = false;
     while !common.stops() {

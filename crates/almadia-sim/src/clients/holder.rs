@@ -17,7 +17,7 @@ const FIRST: u64 = 100;
 /// Minimum and maximum renewal interval, less than a third of the shortest TTL.
 const RENEWAL_MS: (u64, u64) = (150, 500);
 
-/// Holds leases until the run stops it.
+/// Grants and renews leases until the run ends.
 pub(super) async fn hold_on(common: SharedClientState, number: u64, mut rng: SeededRng) {
     let stays = number.is_multiple_of(2);
     let mut machine = (number / 2) as usize % common.machines;

@@ -1,7 +1,7 @@
-//! Sends requests without permission to every member, and checks that none is served.
+//! Sends unauthorized requests to every member and checks that they are rejected.
 //!
-//! A member that has not applied the enabling of authentication may serve its old data in two cases: it has been
-//! running since before, or it has data and follows no leader. No member may accept a change.
+//! A member that has not yet applied the entry enabling authentication may serve stale reads if it was already running
+//! at that time, or if it has data but no leader. Writes must always be rejected.
 
 use super::SharedClientState;
 use super::authentication::{self, GUEST, connect};
@@ -15,13 +15,13 @@ use pb::maintenance_client::MaintenanceClient;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Short, so that requests reach a member before the leader's first entries do.
+/// Polling interval, short enough for requests to reach a member before the leader's first entries.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Probability of an attempt at each poll. A member that has just started receives every kind of attempt.
 const ATTEMPTS_PER_MILLE: u64 = 10;
 
-/// A member that is not in the directory this long after the acknowledgement has not yet contacted a leader.
+/// Delay after enabling authentication. A member that is still not in the directory has not yet contacted a leader.
 const START_MARGIN: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ enum Attempt {
     Hash,
     LinearizableRead,
     Delete,
-    /// Skips the member's own check, as a joining member of an earlier release does.
+    /// A member update that bypasses the local permission check, as a joining member of an earlier release does.
     ForwardedMemberUpdate,
 }
 
@@ -42,7 +42,7 @@ struct Machine {
     was_down: bool,
 }
 
-/// Enables authentication, and then tries to get past it until the run stops.
+/// Enables authentication, then sends unauthorized requests until the run ends.
 pub(super) async fn run(common: SharedClientState, mut rng: SeededRng) {
     let Some(enabled_at) = authentication::enable(&common, &mut rng).await else {
         return;

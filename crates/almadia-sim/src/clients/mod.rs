@@ -134,7 +134,7 @@ struct SharedClientState {
     manner: WorkloadConfig,
     has_quotas: bool,
     has_authentication: bool,
-    /// The first request that was served without permission.
+    /// The first unauthorized request that was served.
     breach: Arc<OnceLock<String>>,
     stops: Arc<AtomicBool>,
     /// The newest revision that any client has seen.
@@ -226,7 +226,7 @@ impl Clients {
         self.common.manner.patience
     }
 
-    /// The first request that was served without permission.
+    /// Returns the first unauthorized request that was served, if any.
     pub(crate) fn breach(&self) -> Option<String> {
         self.common.breach.get().cloned()
     }
@@ -236,7 +236,7 @@ impl Clients {
         &self.common.recorder
     }
 
-    /// Sends one more request to one machine, and records it like all others.
+    /// Sends an additional request to one machine and records it in the history.
     pub fn ask(&self, world: &World, machine: usize, request: Request) -> JoinHandle<Outcome> {
         let common = self.common.clone();
         let (runtime, _) = world.clients();

@@ -1,6 +1,6 @@
-//! Sets and deletes quotas on the keys that the callers write.
+//! Sets and deletes quotas on the workload's key prefixes.
 //!
-//! The limits are close to what the ten keys use, so that many writes are rejected, and some quotas begin below their usage.
+//! Limits are close to the usage of the ten keys, so many writes are rejected and some quotas start out exceeded.
 
 use super::SharedClientState;
 use crate::rng::SeededRng;
@@ -12,12 +12,12 @@ use tokio::time::sleep;
 /// Prefixes that get quotas. The first contains the others.
 const PREFIXES: [&str; 6] = ["k", "k", "k", "k1", "k2", "k3"];
 
-/// Returns whether this seed uses quotas, as two in seven do.
+/// Returns whether this seed uses quotas. Two in seven seeds do.
 pub(super) fn is_in_run(seed: u64) -> bool {
     seed % 7 >= 5
 }
 
-/// Changes quotas until the run stops it.
+/// Changes quotas until the run ends.
 pub(super) async fn administer(common: SharedClientState, mut rng: SeededRng) {
     while !common.stops() {
         sleep(Duration::from_millis(rng.between(200, 4_000))).await;

@@ -15,7 +15,7 @@ const FIRST: u64 = 200;
 /// Maximum pause between reads.
 const PAUSE_MS_MAX: u64 = 40;
 
-/// Reads until the run stops it.
+/// Sends reads until the run ends.
 pub(super) async fn read_on(common: SharedClientState, number: u64, mut rng: SeededRng) {
     let machine = number as usize % common.machines;
     while !common.stops() {

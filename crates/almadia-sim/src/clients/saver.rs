@@ -17,7 +17,7 @@ const PIECE_BYTES: usize = 4096;
 /// Timeout for one backup.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Takes backups until the run stops it.
+/// Takes backups until the run ends.
 pub(super) async fn save_on(common: SharedClientState, mut rng: SeededRng) {
     for _ in 0..BACKUPS_MAX {
         sleep(Duration::from_millis(rng.between(2_000, 9_000))).await;

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Kept small so that keys are always contended.
+/// Number of keys, kept small so that they are always contended.
 const KEYS: u64 = 10;
 
 /// Minimum and maximum size of a large value.
@@ -42,7 +42,7 @@ struct Caller {
     seen: Option<(Bytes, i64)>,
 }
 
-/// Sends calls until the run stops it.
+/// Sends requests until the run ends.
 pub async fn call_on(common: SharedClientState, number: u64, mut rng: SeededRng) {
     let machine = rng.below(common.machines as u64) as usize;
     let mut caller = Caller {
@@ -113,7 +113,7 @@ impl Caller {
         format!("k{}", self.rng.below(KEYS)).into()
     }
 
-    /// A value that was never written before.
+    /// Generates a unique value.
     fn value(&mut self) -> Bytes {
         self.values += 1;
         let mut value = format!("{}-{}", self.number, self.values);
@@ -134,7 +134,7 @@ impl Caller {
         }
     }
 
-    /// The lease that a put attaches its key to, if any.
+    /// Picks the lease for a put, or 0 for none.
     fn lease_of_put(&mut self) -> i64 {
         match self.held {
             Some(held) if self.rng.per_mille(300) => held.lease,

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 /// Maximum number of unread responses per stream, so that a slow reader falls behind.
 const STREAM_MAX: usize = 4;
 
-/// Watches until the run stops it.
+/// Runs watches until the run ends.
 pub async fn watch_on(common: SharedClientState, mut rng: SeededRng) {
     // The revision at which to resume after the last stream.
     let mut resume = None;

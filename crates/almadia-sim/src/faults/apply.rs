@@ -14,10 +14,10 @@ use almadia_disk::{Disk, Failure, Fault as DiskFault, Loss, Operation};
 use almadia_member::bootstrap::InitialState;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longer than any run.
+/// A duration longer than any run.
 const FOR_EVER_US: u64 = 1 << 40;
 
-/// The effects of a fault end within this time.
+/// Maximum time for the cluster to recover from a fault.
 const DISTURBED_MS: u64 = 14_000;
 
 /// An action that ends a fault.
@@ -35,7 +35,7 @@ pub(super) enum Undo {
     },
     /// The platform API becomes available again.
     Api,
-    /// Two pods get their own volumes back.
+    /// Two pods' swapped volumes are restored.
     Volumes {
         one: usize,
         other: usize,
@@ -44,21 +44,21 @@ pub(super) enum Undo {
     Inspection(usize),
 }
 
-/// The first blocks of a log file identify it, and stay intact.
+/// Size of the WAL file prefix that is never corrupted, because it identifies the file.
 const ROT_AFTER_BYTES: u64 = 4096;
 
-/// A checkpoint syncs a segment, the manifest and their directories.
+/// Number of syncs per checkpoint: a segment, the manifest and their directories.
 const SYNCS_OF_A_JOB: u64 = 4;
 
 const KEEPER_MS_MAX: u64 = 3_000;
 
-/// The process runs for this long after a misdirected write.
+/// Time for which a process keeps running after a misdirected write.
 const ASTRAY_MS: u64 = 4_000;
 
 /// Time at which the read replica joins, before the first fault.
 const REPLICA_JOINS_MS: u64 = 2_000;
 
-/// Applies a list of faults at their times.
+/// Injects faults at their scheduled times.
 pub struct Applier {
     planned: Vec<ScheduledFault>,
     next: usize,
@@ -70,9 +70,9 @@ pub struct Applier {
     undo: Vec<(u64, Undo)>,
     operator: Operator,
     pub(super) rng: SeededRng,
-    /// How often each kind of fault was applied.
+    /// Number of injected faults by kind.
     pub done: BTreeMap<&'static str, u64>,
-    /// How many partitions block each direction.
+    /// Number of active partitions for each directed link.
     cuts: BTreeMap<(usize, usize), u64>,
     /// Highest clock drift injected so far, in parts per million.
     pub fastest_ppm: u64,
@@ -136,7 +136,7 @@ impl Applier {
         self.operator.is_idle() && self.damaged.is_empty()
     }
 
-    /// When the last fault was applied.
+    /// Returns the time of the last injected fault.
     pub(crate) fn last_fault_ms(&self) -> Option<u64> {
         self.began_ms.last().map(|(at_ms, ..)| *at_ms)
     }
@@ -201,8 +201,8 @@ impl Applier {
         self.at_once_max = self.at_once_max.max(self.count_wrong(world));
     }
 
-    /// Counts active faults: machines that should run and do not, and faults that still have to end. A pod's new address that some
-    /// machine has not learned yet counts as part of the pod's move.
+    /// Counts active faults: machines that are unexpectedly down, and faults not yet reverted. A pending DNS update
+    /// counts as part of the pod move that caused it.
     fn count_wrong(&self, world: &World) -> usize {
         let is_down =
             |host: &&Host| matches!(host.power, PowerState::On { .. }) && !host.is_awake(world.now_ms());
@@ -213,7 +213,7 @@ impl Applier {
         world.hosts.iter().filter(is_down).count() + lasting.count()
     }
 
-    /// Cuts the power of an armed machine that has just voted.
+    /// Triggers a pending power loss on each machine that has just voted.
     fn look_at_votes(&mut self, world: &mut World) {
         let (now_ms, net) = (world.now_ms(), world.net.clone());
         self.armed.retain(|(machine, until_ms, down_ms)| {
@@ -569,8 +569,8 @@ impl Applier {
     }
 }
 
-/// Whether a running member knows a future voter, or a member that never started. Such a member becomes a voter when it has caught up;
-/// until then the majority must come from the members that were there before.
+/// Returns whether a running member knows of a future voter that is still catching up or has never started. Until it is
+/// promoted, the existing voters must form the majority.
 fn is_member_joining(world: &World) -> bool {
     let running = world.hosts.iter().filter_map(|host| host.member());
     let is_awaited = |one: &ClusterMember| one.info.voter_to_be && one.info.client_urls.is_empty();
@@ -578,7 +578,7 @@ fn is_member_joining(world: &World) -> bool {
     members.any(|one| !one.votes && !one.is_learner || is_awaited(&one))
 }
 
-/// The machine of the leader with the newest term; 0 when there is none.
+/// Returns the machine of the leader with the highest term, or 0 if there is no leader.
 pub(super) fn leader_of(world: &World) -> usize {
     let leading = world.hosts.iter().filter_map(|host| {
         let standing = *host.member()?.standing().borrow();
@@ -663,7 +663,7 @@ fn disk_pace(sync_ms: u64, is_steady: bool) -> DiskPace {
     }
 }
 
-/// The network conditions during a fault.
+/// Returns the network conditions that a fault causes.
 fn network_conditions(fault: &Fault) -> NetworkConditions {
     let fair = NetworkConditions::default();
     match *fault {
@@ -685,7 +685,7 @@ fn network_conditions(fault: &Fault) -> NetworkConditions {
     }
 }
 
-/// Removes the log's files, as an operator may by mistake.
+/// Deletes the WAL files, simulating an operator error.
 fn lose_log(disk: &almadia_disk::MemDisk) {
     for name in disk.list("wal").expect("this disk is free of faults") {
         disk.remove(&format!("wal/{name}"))
@@ -694,7 +694,7 @@ fn lose_log(disk: &almadia_disk::MemDisk) {
     disk.sync_dir("wal").expect("this disk is free of faults");
 }
 
-/// Whether a file of the log or the store holds entries or records.
+/// Returns whether a WAL or store file contains entries or records.
 fn holds_data(name: &str) -> bool {
     !name.starts_with("spare") && name != "COMMITTED"
 }
@@ -724,7 +724,7 @@ fn choose_bit(disk: &almadia_disk::MemDisk, choice: u64) -> Option<(String, u64,
     Some((name, (choice >> 16) % used, (choice >> 8 & 7) as u8))
 }
 
-/// Chooses a bit in the older half of the newest log file, where frames have followed, or anywhere in a segment.
+/// Chooses a bit to flip in a segment, or in the first half of the newest WAL file, so that valid frames follow it.
 fn choose_rot(disk: &almadia_disk::MemDisk, in_log: bool, choice: u64) -> Option<(String, u64, u8)> {
     let directory = if in_log { "wal" } else { "seg" };
     let mut names = disk.list(directory).ok()?;

@@ -1,11 +1,11 @@
 //! Plans long periods with slow, hung or full disks and with long round trips.
 //!
-//! Each period lasts longer than the bound of the progress check, so that a cluster which merely waits for its end fails.
+//! Each period outlasts the progress check's deadline, so the cluster cannot pass by waiting for the fault to end.
 
 use super::{Fault, LEADER, ScheduledFault};
 use crate::rng::SeededRng;
 
-/// The number of kinds of periods.
+/// Number of kinds of degraded periods.
 pub(super) const KINDS: u64 = 4;
 
 /// The seed, modulo 20, whose plan consists only of consecutive long faults.

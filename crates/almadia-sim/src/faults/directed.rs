@@ -10,7 +10,7 @@ use almadia_disk::Loss;
 /// Length of the seed cycle. The last five seeds of each cycle are directed.
 const ROUND: u64 = 20;
 
-/// Returns the faults of a directed seed; none for all other seeds.
+/// Returns the faults for a directed seed, or `None` for any other seed.
 pub fn directed(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<Vec<ScheduledFault>> {
     let kind = (seed % ROUND).checked_sub(ROUND - 5)?;
     let mut plan = Plan {

@@ -5,10 +5,10 @@ use super::{Fault, ScheduledFault, degraded};
 use crate::rng::SeededRng;
 use almadia_disk::Loss;
 
-/// The number of kinds of single faults. The kinds of [`degraded`] follow them.
+/// Number of basic fault kinds. The [`degraded`] kinds are numbered after them.
 const KINDS: u64 = 26;
 
-/// Time between two long periods of [`degraded`], which would otherwise leave no time for anything else.
+/// Interval between [`degraded`] periods, which leaves time for other faults.
 const SICK_PAUSE_MS: u64 = 30_000;
 
 /// Minimum interval between faults that permanently corrupt a disk. The first member must be replaced before the next

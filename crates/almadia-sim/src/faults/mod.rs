@@ -36,7 +36,7 @@ pub struct ScheduledFault {
     pub fault: Fault,
 }
 
-/// The kinds of faults. Machines are counted from 0. A fault with a duration ends by itself.
+/// An injectable fault. Machine indexes start at 0. A fault with a duration is reverted automatically.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     missing_docs,
@@ -49,7 +49,7 @@ pub enum Fault {
     PowerLoss { host: usize, loss: Loss, down_ms: u64 },
     /// All machines lose power at once.
     PowerLossAll { loss: Loss, down_ms: u64 },
-    /// A machine loses power after this many more disk calls: in the middle of any operation.
+    /// A machine loses power after `calls` more disk calls, possibly in the middle of an operation.
     PowerLossInside { host: usize, calls: u64, loss: Loss },
     /// A machine loses power right after its member granted a vote to another member.
     PowerLossAtVote {
@@ -57,36 +57,36 @@ pub enum Fault {
         within_ms: u64,
         down_ms: u64,
     },
-    /// A process gets no processor time.
+    /// A process is suspended.
     Pause { host: usize, for_ms: u64 },
-    /// Two groups cannot reach each other; the bits of `group` are the machines of one group. Connections hang, or are reset.
+    /// The machines in the bitmask `group` are partitioned from the rest. Connections hang or are reset.
     Partition { group: u64, resets: bool, for_ms: u64 },
-    /// One machine's frames do not arrive, or it receives none.
+    /// A one-way partition blocks a machine's outbound or inbound frames.
     OneWay { host: usize, is_deaf: bool, for_ms: u64 },
-    /// Two machines cannot reach each other; all others can.
+    /// The link between two machines fails, while all other links work.
     Link { one: usize, other: usize, for_ms: u64 },
-    /// Frames are lost and sent again; some connections break.
+    /// Frames are lost and retransmitted, and some connections break.
     LossyNetwork { per_mille: u64, for_ms: u64 },
-    /// Frames take up to `spread_ms`, and those of different connections overtake each other. If it lasts for 10 s or more, every
-    /// frame takes that long.
+    /// Frames are delayed by up to `spread_ms` and reordered across connections. If the fault lasts at least 10 s,
+    /// every frame has the full delay.
     SlowNetwork { spread_ms: u64, for_ms: u64 },
-    /// Entries of the leader's own term reach no follower, older entries do. Only scripts use this.
+    /// Entries from the leader's current term are withheld from followers, unlike older ones. Only scripts use this.
     HoldOwn { for_ms: u64 },
     /// A machine's connections are reset.
     Reset { host: usize },
-    /// Syncs take up to `sync_ms`. If it lasts for 10 s or more, every sync takes that long, but at most until the fault ends.
+    /// Syncs take up to `sync_ms`. If the fault lasts at least 10 s, each takes the full time or until the fault ends.
     SlowDisk { host: usize, sync_ms: u64, for_ms: u64 },
     /// A disk is full.
     FullDisk { host: usize, for_ms: u64 },
-    /// A write to the disk fails, after `skip` good ones.
+    /// A disk write fails after `skip` successful writes.
     WriteError { host: usize, skip: u64 },
-    /// A sync fails, after `skip` good ones.
+    /// A sync fails after `skip` successful syncs.
     SyncError { host: usize, skip: u64 },
-    /// A read fails, after `skip` good ones.
+    /// A read fails after `skip` successful reads.
     ReadError { host: usize, skip: u64 },
     /// A write goes to the wrong offset in its file, and the process dies before it notices.
     MisdirectedWrite { host: usize },
-    /// A bit of a file flips; the process restarts.
+    /// A bit flips in a file, and the process restarts.
     BitFlip { host: usize, choice: u64 },
     /// A bit flips in the older half of the newest log file, or in the segments of the store.
     Rot { host: usize, in_log: bool, choice: u64 },
@@ -96,7 +96,7 @@ pub enum Fault {
     ClockRate { host: usize, ppm: i64, for_ms: u64 },
     /// A clock jumps ahead.
     ClockLeap { host: usize, by_ms: u64 },
-    /// A member writes a checkpoint and purges its log, so that members behind need a snapshot.
+    /// A member writes a checkpoint and purges its log, so that lagging members need a snapshot.
     Purge { host: usize },
     /// The leader transfers leadership.
     Transfer { to: usize },
@@ -117,7 +117,7 @@ pub enum Fault {
     CancelScaleDown { within_ms: u64, down_ms: u64 },
     /// The pod of an ordinal loses its volume and restarts with an empty one.
     LosePod { ordinal: usize, down_ms: u64 },
-    /// The pod of an ordinal restarts on another machine, with its volume; other machines learn its address up to `stale_ms` later.
+    /// A pod moves to another machine with its volume. Its DNS record stays stale for up to `stale_ms`.
     MovePod {
         ordinal: usize,
         down_ms: u64,
@@ -139,7 +139,7 @@ pub enum Fault {
 /// Machine indexes from this value are relative to the leader at injection time. Scenarios and directed seeds use them.
 pub const LEADER: usize = 32;
 
-/// A slow disk or network that lasts this long has a constant delay.
+/// Minimum fault duration at which a slow disk or network has a constant delay.
 const STEADY_MS: u64 = 10_000;
 
 /// The [`Fault::kind`] of every fault that seeds can generate. Given enough seeds, each one occurs.
@@ -194,7 +194,7 @@ pub const KINDS: &[&str] = &[
 ];
 
 impl Fault {
-    /// No sync completes until the fault ends.
+    /// Creates a fault that blocks all syncs for `for_ms`.
     pub(crate) fn hung_disk(host: usize, for_ms: u64) -> Self {
         let sync_ms = for_ms;
         Fault::SlowDisk {
@@ -204,7 +204,7 @@ impl Fault {
         }
     }
 
-    /// The length of a disk or network fault that is long enough to be a steady condition.
+    /// Returns the duration of a disk or network fault if it is long enough to count as a steady state.
     fn long_period_ms(&self) -> Option<u64> {
         match *self {
             Fault::SlowDisk { for_ms, .. }

@@ -16,13 +16,13 @@ use tokio::time::{sleep, timeout};
 /// Timeout for one attempt.
 const ATTEMPT_MAX: Duration = Duration::from_secs(8);
 
-/// The pause between two attempts.
+/// Delay between attempts.
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// A membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Job {
-    /// Replaces the lost member of a machine, if it had one, by a new member with an empty disk.
+    /// Adds a member with an empty disk on this machine, replacing the machine's lost member if there is one.
     Replace(usize, Option<MemberId>),
     /// Removes the member of a machine.
     Remove(usize, MemberId),
@@ -70,7 +70,7 @@ impl Operator {
             .expect("no task panics while holding the operator's jobs")
     }
 
-    /// Adds a job.
+    /// Enqueues a job.
     pub fn wants(&self, job: Job) {
         self.desk().jobs.push_back(job);
     }
@@ -80,7 +80,7 @@ impl Operator {
         std::mem::take(&mut self.desk().wishes)
     }
 
-    /// Whether no job is left.
+    /// Returns whether all jobs have finished.
     pub fn is_idle(&self) -> bool {
         let desk = self.desk();
         !desk.is_busy && desk.jobs.is_empty()

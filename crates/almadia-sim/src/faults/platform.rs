@@ -106,7 +106,7 @@ impl Applier {
         }
     }
 
-    /// Whether this ordinal may lose its data now.
+    /// Returns whether the pod with this ordinal can safely lose its data now.
     fn may_lose(&self, world: &World, ordinal: usize) -> bool {
         let Some(set) = &world.set else { return false };
         // When the volumes are swapped back, the other pod would get the new disk.

@@ -1,7 +1,7 @@
 //! Decides whether a cluster keeps its quorum when one machine loses its data.
 //!
-//! No cluster recovers from a lost quorum by itself, so a fault that causes one would be a false alarm. Only voters count, not
-//! machines: a machine may run a learner, or a member that has not learned of its removal.
+//! A cluster cannot recover from quorum loss automatically, so such a fault would cause a false positive. Voters are
+//! counted rather than machines, because a machine may run a learner or a member that is unaware of its removal.
 
 use crate::checks::cluster::Observer;
 use crate::world::World;
@@ -9,7 +9,7 @@ use crate::world::set::leader;
 use almadia_command::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The observer's knowledge of the members, which is available even while none of them runs.
+/// A copy of the observer's membership data, available even while all members are down.
 #[derive(Default)]
 pub(crate) struct KnownMembers {
     committed_voters: Vec<BTreeSet<MemberId>>,
@@ -17,7 +17,7 @@ pub(crate) struct KnownMembers {
 }
 
 impl KnownMembers {
-    /// Runs at every step, so it copies only after a change.
+    /// Copies the observer's membership data. Runs at every step, so unchanged data is skipped.
     pub(crate) fn update(&mut self, observer: &Observer) {
         if self.committed_voters != observer.voters() || self.volumes != *observer.volumes() {
             self.committed_voters = observer.voters().to_vec();
@@ -25,7 +25,7 @@ impl KnownMembers {
         }
     }
 
-    /// The committed voters, and the leader's, which may be newer.
+    /// Returns the committed voter sets and the leader's, which may be newer.
     pub(super) fn voters(&self, world: &World) -> VoterSets {
         let newest = leader(&world.hosts).map(|leader| {
             let voters = leader.members().into_iter().filter(|member| member.votes);
@@ -34,7 +34,7 @@ impl KnownMembers {
         VoterSets(self.committed_voters.iter().cloned().chain(newest).collect())
     }
 
-    /// Whether the other machines, running or not, have the volumes of a quorum.
+    /// Returns whether a quorum of voters have their volumes on other machines, running or not.
     pub(super) fn survive_loss_of(&self, world: &World, machine: usize) -> bool {
         let others = world.hosts.iter().filter(|host| host.index != machine);
         let kept: BTreeSet<_> = others.map(|host| host.volume_name()).collect();
@@ -53,7 +53,7 @@ impl VoterSets {
         !self.0.is_empty() && self.0.iter().all(|set| set.contains(&id))
     }
 
-    /// The size of the smallest set after the removal of this member.
+    /// Returns the size of the smallest voter set without member `id`.
     pub(super) fn count_without(&self, id: MemberId) -> usize {
         let counts = self
             .0

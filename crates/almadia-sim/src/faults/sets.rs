@@ -146,7 +146,7 @@ impl SetFaultGenerator {
         }
     }
 
-    /// Prefers low ordinals: they always exist.
+    /// Picks an ordinal, biased toward low ones because those pods always exist.
     fn ordinal(&mut self) -> usize {
         *self.rng.pick(&[0, 0, 1, 1, 2, 2, 3, 4])
     }

@@ -1,4 +1,4 @@
-//! Adds episodes of heavy work and scarce resources to a run, beside its planned faults.
+//! Adds episodes of heavy load and resource exhaustion to a run's planned faults.
 
 use super::apply::leader_of;
 use crate::clients::Clients;
@@ -12,7 +12,7 @@ pub(super) const HUNG_APPLY: &str = "hung apply";
 pub(super) const MEMORY_LIMIT: &str = "memory limit";
 pub(super) const QUORUM_PAUSED: &str = "quorum paused";
 
-/// The kinds to draw from. A repeated kind is drawn more often.
+/// The kinds of stress episodes. Repeating a kind increases its probability.
 pub(super) const EPISODES: &[&str] = &[
     LARGE_BATCH,
     LARGE_BATCH,
@@ -27,10 +27,10 @@ pub(super) const EPISODES: &[&str] = &[
 /// outlasts the phase.
 const MARGIN_MS: u64 = 5_000;
 
-/// An episode delays the expiry of leases for this long after its end: an election, and the time for holders to reconnect.
+/// Time after an episode during which lease expiry may be delayed. It covers an election and client reconnects.
 const AFTERMATH_MS: u64 = 6_000;
 
-/// Runs one episode at a time.
+/// Schedules stress episodes, one at a time.
 pub(crate) struct Stress {
     rng: SeededRng,
     until_ms: u64,
@@ -51,7 +51,7 @@ impl Stress {
         }
     }
 
-    /// Ends and begins the episodes that are due. Returns the kind of one that begins.
+    /// Stops and starts episodes as scheduled. Returns the kind of the episode started, if any.
     pub(crate) fn turn(&mut self, world: &mut World, clients: &mut Clients) -> Option<&'static str> {
         let now_ms = world.now_ms();
         if now_ms >= self.ends_at_ms {
@@ -82,7 +82,7 @@ impl Stress {
         Some(kind)
     }
 
-    /// Returns the length of the episode.
+    /// Starts an episode and returns its duration.
     fn begin(&mut self, kind: &str, machine: usize, world: &mut World, clients: &mut Clients) -> u64 {
         match kind {
             LARGE_BATCH => {

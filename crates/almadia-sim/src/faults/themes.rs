@@ -124,7 +124,7 @@ impl Plan {
         self.at(at_ms, cut);
     }
 
-    /// When the follower reconnects, the others have purged the entries that it needs, and compacted past them.
+    /// Disconnects a follower until the other members have purged and compacted the entries that it needs.
     fn follower_misses_much(&mut self, at_ms: u64) {
         let cut_off = self.follower();
         let for_ms = self.rng.between(4_000, 7_000);

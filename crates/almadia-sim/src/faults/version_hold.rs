@@ -1,15 +1,14 @@
-//! Holds the cluster version back in some runs, and releases it with a rolling restart.
+//! Pins the cluster version in some runs, then unpins it with a rolling restart.
 
 use super::{Fault, ScheduledFault};
 use crate::rng::SeededRng;
 
-/// The seeds, modulo 20, in which the version is held back.
+/// The seeds, modulo 20, in which the cluster version is pinned.
 const HELD: std::ops::RangeInclusive<u64> = 5..=6;
 
-/// The time between two restarts.
 const RESTART_INTERVAL_MS: u64 = 1_500;
 
-/// Processes that start before this moment accept only the initial cluster version; 0 if none do.
+/// Returns the time before which new processes accept only the initial cluster version, or 0 if it is not pinned.
 pub(crate) fn released_at_ms(seed: u64) -> u64 {
     match HELD.contains(&(seed % 20)) {
         true => SeededRng::new(seed, "version hold").between(5_000, 20_000),

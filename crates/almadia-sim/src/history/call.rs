@@ -117,7 +117,7 @@ impl Request {
     }
 }
 
-/// A linearizable read of the newest state of these keys.
+/// Builds a linearizable range request at the latest revision.
 pub fn range_of(key: impl Into<Bytes>, range_end: impl Into<Bytes>) -> RangeRequest {
     RangeRequest {
         key: key.into(),

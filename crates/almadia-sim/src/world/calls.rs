@@ -36,7 +36,7 @@ impl Calls {
         self.0.borrow().is_closed
     }
 
-    /// Rejects new calls from now on, and returns when the open ones have finished.
+    /// Rejects new calls and waits for in-flight calls to finish.
     pub async fn finish(&self) {
         self.0.send_modify(|counted| counted.is_closed = true);
         let mut counted = self.0.subscribe();

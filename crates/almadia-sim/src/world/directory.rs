@@ -58,7 +58,7 @@ impl Directory {
         };
     }
 
-    /// The member of a machine.
+    /// Returns the member running on a machine, if any.
     pub fn get(&self, index: usize) -> Option<Entry> {
         self.lock().get(&index).map(|(_, entry)| entry.clone())
     }

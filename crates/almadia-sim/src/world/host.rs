@@ -33,7 +33,7 @@ const RESTART_MS: u64 = 300;
 /// A volume size that no run can fill.
 pub const PLENTY_BYTES: u64 = 1 << 40;
 
-/// After a clock jump all timeouts of the process expire at once. It has recovered within this time.
+/// Maximum recovery time after a clock jump, which makes all of the process's timers fire at once.
 const LEAP_FELT_MS: u64 = 3_000;
 
 /// Termination grace period, after which a stopping pod is killed.
@@ -161,7 +161,7 @@ pub struct Host {
     pub(super) features: Features,
     /// Whether the member joins as a read replica.
     pub(crate) is_replica: bool,
-    /// The load of its current process.
+    /// The simulated CPU and memory load of the current process.
     pub(crate) load: ProcessLoad,
     life: Option<Incarnation>,
     lives: u64,
@@ -183,7 +183,7 @@ pub struct Host {
 struct DurableState {
     /// The last entry and the vote in the log, if everything was synced when the last process ended.
     kept: Option<(Option<LogId>, Option<Vote>)>,
-    /// The newest vote that its member has sent to a peer.
+    /// The latest vote that the member has sent to a peer.
     given: Option<GrantedVote>,
 }
 
@@ -294,7 +294,7 @@ impl Host {
             && !self.member().is_some_and(|member| member.view().has_damage())
     }
 
-    /// Whether its process is shutting down gracefully, and accepts no more requests.
+    /// Returns whether the process is shutting down gracefully and rejecting new requests.
     pub(crate) fn is_stopping(&self) -> bool {
         self.life.as_ref().is_some_and(|life| *life.stop.borrow())
     }

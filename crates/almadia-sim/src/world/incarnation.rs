@@ -27,10 +27,10 @@ use tokio::sync::{oneshot, watch};
 #[doc(hidden)]
 pub use self::{ProcessState as Signs, SharedProcessState as SharedSigns};
 
-/// Small log files, so that short runs have many.
+/// WAL file sizes, small enough for short runs to create many files.
 const LOG_FILE_BYTES: (u64, u64) = (64 * 1024, 256 * 1024);
 
-/// Small blocks, so that short runs have many.
+/// Block size, small enough for short runs to create many blocks.
 const BLOCK_BYTES: usize = 512;
 
 /// The startup flags of a member.
@@ -48,7 +48,7 @@ pub struct Flags {
     pub state: InitialState,
     /// Raft timers and batch sizes.
     pub settings: Settings,
-    /// How long a request waits for its outcome.
+    /// Server-side request timeout.
     pub request_limit: Duration,
     /// Settings for a member of a self-managed cluster.
     pub set: Option<SetFlags>,
@@ -75,7 +75,7 @@ pub struct ProcessState {
     pub identity: Option<PeerIdentity>,
     /// The log, for inspection by the checks.
     pub wal: Option<Wal>,
-    /// The log's writer, until the machine takes it to drive it.
+    /// The WAL writer, held here until the simulated machine takes ownership of it.
     pub writer: Option<Writer>,
     /// Notifies a process that has closed its log once everything is written.
     pub log_end: Option<oneshot::Sender<()>>,
@@ -202,7 +202,7 @@ async fn start(
     Ok(node)
 }
 
-/// The options of every simulated log.
+/// Returns the WAL options for simulated members.
 pub(crate) fn log_options(life: Box<dyn FnMut() -> u64 + Send>) -> Options {
     let (segment_bytes_min, segment_bytes_max) = LOG_FILE_BYTES;
     Options {
@@ -254,7 +254,7 @@ impl StorageDriver for Machine {
         Ok(())
     }
 
-    /// Delays each job. With a fast disk it draws no random number.
+    /// Runs storage jobs with simulated latency. A fast disk consumes no random numbers.
     fn drive_store(&mut self, keeper: DiskStore) -> io::Result<StorageHandle> {
         let (signs, random) = (Arc::clone(&self.signs), self.random.clone());
         let pace = move || match look(&signs).keeper_ms_max {

@@ -12,20 +12,20 @@ const TIME_PER_COST: Duration = Duration::from_micros(2);
 /// Resolution of tokio's timers. Shorter work accumulates until it reaches this duration.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
-/// An entry that takes this long delays clients noticeably.
+/// Minimum apply time at which an entry delays clients noticeably.
 const BUSY_MIN: Duration = Duration::from_millis(100);
 
 const MEMORY_BYTES: u64 = 1 << 30;
 
-/// The load of one process. Clones share it.
+/// The simulated CPU and memory load of one process. Clones share their state.
 #[derive(Clone, Default)]
 pub(crate) struct ProcessLoad(Arc<Mutex<LoadState>>);
 
 #[derive(Default)]
 pub(crate) struct LoadState {
-    /// A fault: the apply thread hangs at its next entry, as in a read from a hung disk.
+    /// Injected fault that hangs the apply thread at its next entry, like a read from a hung disk.
     pub(crate) blocks_apply: bool,
-    /// A fault: the process has used up its memory.
+    /// Injected fault that simulates memory exhaustion.
     pub(crate) lacks_memory: bool,
     /// Whether the apply thread is currently hung.
     pub(crate) is_hung: bool,

@@ -35,7 +35,7 @@ pub use self::WorldConfig as Beginning;
 #[doc(hidden)]
 pub use self::incarnation as life;
 
-/// Duration of one step. Shorter steps would cost as much each; events within a step are ordered randomly, not by time.
+/// Duration of one step. Steps have a fixed cost, so shorter ones would slow runs. Order within a step is random.
 pub const STEP_MS: u64 = 10;
 
 /// A machine's clock jumps forward when it lags by more than this.
@@ -227,7 +227,7 @@ fn align_task_ids() {
     {}
 }
 
-/// A member of `--initial-cluster`.
+/// Returns the `--initial-cluster` entry for a machine.
 pub fn peer(index: usize) -> InitialPeer {
     InitialPeer {
         name: format!("m{index}"),
@@ -247,7 +247,7 @@ fn words(event: &Event) -> String {
     }
 }
 
-/// Members evict in a third of all runs, and most eagerly in those with that theme.
+/// Returns the memory limit for recent records. It forces eviction in a third of runs, and is lowest in eviction runs.
 fn recent_bytes(seed: u64) -> Option<u64> {
     match RunProfile::of(seed) {
         Some(RunProfile::Eviction) => Some(512),

@@ -1,8 +1,7 @@
-//! Simulates the members' network: delays, stalls, broken connections, cuts in one or both directions.
+//! Simulates the peer network with delays, stalls, broken connections, and one-way or two-way partitions.
 //!
-//! It carries frames of ordered, reliable connections, as the members' protocol requires: a lost packet is a stall or a broken connection,
-//! never a gap, and a duplicate packet never reaches a member. Across connections, and from one connection to the next, frames may overtake
-//! each other.
+//! Connections are ordered and reliable, as the peer protocol requires. Packet loss causes a stall or a disconnect, and
+//! frames are never skipped or duplicated. Frames may be reordered across connections, including successive ones.
 
 mod dial;
 
@@ -75,7 +74,7 @@ struct State {
     rng: SeededRng,
     network_conditions: NetworkConditions,
     doors: BTreeMap<HostIndex, SimListener>,
-    /// The machine on which a dialer finds the pod of an ordinal. Names are resolved at each dial, and may be stale.
+    /// Maps (dialer, pod ordinal) to the resolved machine. Names are resolved on each dial and may be stale.
     names: BTreeMap<(HostIndex, u32), HostIndex>,
     /// Machines without power. Their peers receive nothing, not even connection resets.
     silent: BTreeSet<HostIndex>,
@@ -97,7 +96,7 @@ struct State {
 pub struct SimListener {
     /// The member's identity.
     pub identity: PeerIdentity,
-    /// Takes accepted connections.
+    /// Handles accepted connections.
     pub acceptor: PeerAcceptor,
 }
 
@@ -111,7 +110,7 @@ impl State {
 struct Pump {
     from: HostIndex,
     to: HostIndex,
-    /// Whether it carries frames from the dialer.
+    /// Whether the direction is from dialer to listener.
     is_outward: bool,
     lane: Lane,
     /// Number of frames delivered.
@@ -140,7 +139,7 @@ struct DirectedLink {
     from_member: MemberId,
     to_member: MemberId,
     lane: Lane,
-    /// Whether it carries frames from the dialer.
+    /// Whether the direction is from dialer to listener.
     is_outward: bool,
     asked: PendingVoteRequests,
     /// The sender's disk generation. Frames queue during a partition and may outlive the disk.
@@ -193,14 +192,14 @@ impl Net {
         self.lock().names.get(&(dialer, ordinal)).copied()
     }
 
-    /// Whether a machine has an open connection to another one that it dialed.
+    /// Returns whether `dialer` has an open outbound connection to `to`.
     pub fn is_connected(&self, dialer: HostIndex, to: HostIndex) -> bool {
         self.lock().pumps.iter().any(|pump| {
             (pump.from, pump.to, pump.is_outward) == (dialer, to, true) && !pump.handle.is_finished()
         })
     }
 
-    /// The frames that a machine has received in a snapshot transfer that is still open.
+    /// Returns the number of frames that a machine has received in an ongoing snapshot transfer.
     pub(crate) fn snapshot_frames(&self, to: HostIndex) -> Option<u64> {
         let state = self.lock();
         let transfers = state.pumps.iter().filter(|pump| {
@@ -217,7 +216,7 @@ impl Net {
         }
     }
 
-    /// Accepts connections to this machine from now on.
+    /// Starts accepting connections to this machine.
     pub fn listen(&self, host: HostIndex, door: SimListener) {
         let mut state = self.lock();
         state.silent.remove(&host);
@@ -241,7 +240,7 @@ impl Net {
         drop(doors);
     }
 
-    /// Cuts or heals one direction.
+    /// Blocks or unblocks traffic in one direction of a link.
     pub fn cut(&self, from: HostIndex, to: HostIndex, is_cut: bool) {
         let mut state = self.lock();
         if is_cut {
@@ -268,7 +267,7 @@ impl Net {
         self.lock().network_conditions == NetworkConditions::default()
     }
 
-    /// The longest round trip; none while frames are lost or held back.
+    /// Returns the maximum round-trip time, or `None` while frames are being lost or withheld.
     pub(crate) fn round_trip_ms_max(&self) -> Option<u64> {
         let conditions = self.lock().network_conditions;
         let delivers = conditions.loss_per_mille == 0 && !conditions.holds_own;

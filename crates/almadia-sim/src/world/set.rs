@@ -1,7 +1,7 @@
 //! Simulates a StatefulSet: the controller, the volumes and the names of its pods.
 //!
-//! Each ordinal below the target size has a pod, on some machine, with a volume that outlives it. All pods come and go at the same time
-//! (`podManagementPolicy: Parallel`). The platform never reads the messages between members.
+//! Each ordinal below the target size has a pod and a persistent volume. Pods start and stop in parallel
+//! (`podManagementPolicy: Parallel`). The platform never inspects peer messages.
 
 use super::host::{Host, PowerState};
 use super::net::Net;
@@ -33,7 +33,7 @@ const START_MS_MAX: u64 = 6_000;
 /// Delay before a busy controller stops surplus pods, which lets them read the new size first.
 const LATE_MS: u64 = 4_000;
 
-/// A member polls the target size this often.
+/// Interval at which members poll the target size.
 const POLL: Duration = Duration::from_millis(1_000);
 
 /// The platform API from which members read the target size. Clones share their state.
@@ -84,7 +84,7 @@ impl Api {
     }
 }
 
-/// The target size as a process knows it.
+/// The target size as last polled by a process.
 #[derive(Clone, Debug)]
 pub struct PolledTargetSize {
     api: Api,
@@ -134,7 +134,7 @@ pub struct StatefulSet {
     places: Vec<usize>,
     /// Abandoned pods that are still running, with their end times.
     ghosts: BTreeMap<usize, u64>,
-    /// Surplus pods are asked to stop this long after the size has changed.
+    /// Delay between a size change and the termination of surplus pods.
     late_ms: u64,
     /// The target size and the time of its last change.
     size: (usize, u64),
@@ -181,7 +181,7 @@ impl StatefulSet {
         self.places.iter().position(|place| *place == machine)
     }
 
-    /// A machine without a pod.
+    /// Returns a machine that has no pod, if any.
     pub fn free(&self, hosts: &[Host]) -> Option<usize> {
         let is_free = |machine: &usize| {
             self.ordinal_at(*machine).is_none()
@@ -243,7 +243,7 @@ impl StatefulSet {
         }
     }
 
-    /// Does the controller's work: starts missing pods, and stops surplus ones.
+    /// Runs one reconciliation step, which starts missing pods and stops surplus ones.
     pub fn turn(&mut self, hosts: &mut [Host], now_ms: u64) {
         let size = self.api.size() as usize;
         if self.size.0 != size {
@@ -291,7 +291,7 @@ impl StatefulSet {
     }
 }
 
-/// The leader of the newest term that has one.
+/// Returns the leader with the highest term, if any.
 pub fn leader(hosts: &[Host]) -> Option<Member> {
     let leading = hosts.iter().filter_map(|host| {
         let member = host.member()?;

@@ -6,7 +6,7 @@ use crate::rng::{SeededRng, mix};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The true time of day at which every run begins: 2026-01-01T00:00:00Z.
+/// The true wall-clock time at the start of every run: 2026-01-01T00:00:00Z.
 const START_MS: u64 = 1_767_225_600_000;
 
 /// Maximum skew of an accurate clock.
@@ -15,7 +15,7 @@ const SKEW_MS_MAX: u64 = 300;
 const HOUR_MS: i64 = 3_600_000;
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
 
-/// The errors between which a faulty clock steps.
+/// The offsets between which a faulty clock jumps.
 const ERRORS_MS: [i64; 6] = [YEAR_MS, YEAR_MS, -YEAR_MS, HOUR_MS, -HOUR_MS, 0];
 
 /// Returns the true wall-clock time at a simulated time.
@@ -39,8 +39,8 @@ struct SteppingClock {
 }
 
 impl WallClock {
-    /// Draws the clock of a machine. With an even seed, the largest minority of the first `size` machines has faulty clocks, or
-    /// the only machine.
+    /// Generates a machine's clock. With an even seed, the largest possible minority of the first `size` machines has
+    /// faulty clocks. If `size` is 1, that machine's clock is faulty.
     pub(super) fn draw(seed: u64, size: usize, machine: usize) -> Self {
         let mut cluster = SeededRng::new(seed, "wall clocks");
         let mut own = SeededRng::new(seed, &format!("wall clock {machine}"));

@@ -1,8 +1,8 @@
-//! Reaches peers that have moved, and lets peers reach this member if it has moved.
+//! Keeps members connected after one of them changes its address.
 //!
-//! The membership has a member's old address until `member update`, which needs a quorum. Two other ways keep that quorum: a reverse
-//! connection (`../reverse.rs`), and the address in this member's own `--initial-cluster`. Both have the full handshake, and neither
-//! replaces TLS by plain text.
+//! The old address stays registered until `member update`, which needs a quorum. Two fallbacks preserve the quorum: a
+//! reverse connection (`../reverse.rs`), and the address in the local `--initial-cluster`. Both perform the full
+//! handshake, and neither downgrades TLS to plaintext.
 
 use super::{PeerDialer, lane_of};
 use crate::peers::handshake::{self, Purpose};
@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-/// The pause after an offer that failed or was closed unused.
+/// Retry delay after a reverse connection fails or is closed unused.
 const OFFER_PAUSE: Duration = Duration::from_secs(1);
 
 impl PeerDialer {
@@ -70,7 +70,7 @@ impl PeerDialer {
         ))
     }
 
-    /// Offers a reverse connection to each peer that this member has dialed, and passes on those that are used. Runs until dropped.
+    /// Keeps a reverse connection open to each dialed peer, and passes used ones to `accept`. Runs until dropped.
     pub(crate) async fn offer_reverse_connections(self, accept: Accept) {
         let mut routes = self.who.reverse.routes();
         let (mut served, mut tasks) = (BTreeSet::new(), JoinSet::new());
@@ -90,7 +90,7 @@ impl PeerDialer {
         }
     }
 
-    /// Returns the peer once an offer has failed and no other connection to it is open: it is gone, until a dial reaches it again.
+    /// Reopens reverse connections to `peer` until one fails while no other connection to it is open. Returns its ID.
     async fn keep_offering(self, peer: MemberId, accept: Accept) -> MemberId {
         loop {
             match self.offer(peer).await {
@@ -101,7 +101,7 @@ impl PeerDialer {
         }
     }
 
-    /// Opens one connection and waits until the peer uses it. Keepalive probes end the wait if its machine is gone.
+    /// Opens a reverse connection and waits until the peer uses it. TCP keepalive ends the wait if the peer is down.
     async fn offer(&self, peer: MemberId) -> Option<AcceptedPipe> {
         let route = self.who.reverse.route(peer)?;
         let hello = self.who.hello(peer, "", Lane::Forward as u8);

@@ -1,4 +1,4 @@
-//! Dials the registered peer URLs of members to find out which process answers there.
+//! Dials a member's registered peer URLs to identify the process listening there.
 
 use super::PeerDialer;
 use crate::peers::duplicates::{Claim, Verdict};
@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// The pause between two dials for a process that is not known to be the registered one.
+/// Retry interval for verifying a process that has not been confirmed as the registered one.
 const VERIFY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Returns a member's peer URLs by the newest membership; none for an unknown member.
+/// Returns a member's peer URLs from the latest membership, or an empty list for an unknown member.
 pub(crate) type RegisteredUrls = Arc<dyn Fn(MemberId) -> Vec<String> + Send + Sync>;
 
 impl PeerDialer {
@@ -38,7 +38,7 @@ impl PeerDialer {
         }
     }
 
-    /// The dial begins after the claim's handshake, so a process is never taken for a duplicate of its predecessor.
+    /// Probes the registered URLs. This runs after the handshake, so a restart is never mistaken for a duplicate.
     async fn verify(&self, (member, process): Claim, urls: Vec<String>) -> Verdict {
         // An earlier release passes the connection on to the lane's service, and this lane's is not disturbed by that.
         let hello = self.who.hello(member, "", Lane::Founding as u8);

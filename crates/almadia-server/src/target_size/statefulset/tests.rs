@@ -55,8 +55,7 @@ async fn short_lived_watches_are_reopened_with_backoff() {
     becomes(&mut target_size.size(), 5).await;
 }
 
-/// After a watch error, a token rotation or temporary rejections, the last size stays in effect and the next is still
-/// found.
+/// The last size stays in effect across watch errors, token rotation and rejections, and later changes are detected.
 #[tokio::test]
 async fn api_errors_keep_last_known_size() {
     let api = Api::new().await;
@@ -88,7 +87,6 @@ async fn api_errors_keep_last_known_size() {
     );
 }
 
-/// Each rejection produces a one-line message with advice.
 #[tokio::test]
 async fn api_rejections_produce_actionable_errors() {
     let api = Api::new().await;

@@ -37,7 +37,7 @@ pub struct Availability {
     /// Leader, incarnation and start time of each serving machine.
     serving: BTreeMap<usize, (MemberId, u64, u64)>,
     duties: Vec<RequiredInterval>,
-    /// The network's count of resets at the last step.
+    /// Number of connection resets as of the last step.
     resets: u64,
     /// Times at which connections were reset while a prefix had a rate limit.
     limited_resets_ms: Vec<u64>,
@@ -154,7 +154,7 @@ impl Availability {
         }
     }
 
-    /// When a voter drops out, the quorum may depend on one that is still catching up. The others then wait for it to settle.
+    /// Delays the availability requirement if, after losing a voter, the quorum depends on one that is catching up.
     fn wait_for_quorum(&mut self, majority: &[Voter], voters: &Voters, now_ms: u64) {
         let serving = self.serving.clone();
         let has_quorum_since = |at_ms: &u64| {
@@ -227,7 +227,7 @@ impl Availability {
     }
 }
 
-/// Whether a write ended with an unknown outcome, or failed for another reason than the quota of a prefix.
+/// Returns whether a write has an unknown outcome, or failed for a reason other than a prefix quota.
 fn has_failed(call: &Call) -> bool {
     let writes = matches!(
         call.request,
@@ -316,7 +316,7 @@ fn is_found(world: &World, from: usize, to: usize) -> bool {
     set.is_none_or(|set| world.net.finds(from, set.own) == Some(to))
 }
 
-/// The leader of the newest term that any running member knows, if it is connected with a majority in both directions.
+/// Returns the leader of the highest term known to a running member, if it has two-way connectivity to a majority.
 fn legitimate_leader(world: &World, voters: &Voters) -> Option<MemberId> {
     let now_ms = world.now_ms();
     let awake: Vec<_> = world

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const LOOK_MS: u64 = 500;
 
-/// A tenth of a heartbeat interval.
+/// Maximum time for which one entry may occupy the Raft thread: a tenth of the heartbeat interval.
 const RAFT_TIME_MAX: Duration = Duration::from_millis(10);
 
 const VIEW_AGE_MAX: Duration = Duration::from_secs(15);

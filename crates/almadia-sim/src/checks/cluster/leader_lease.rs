@@ -5,7 +5,7 @@
 use super::Observation;
 use crate::world::World;
 
-/// `newest_term` is the highest term that has had a leader.
+/// Checks one member's leader lease. `newest_term` is the highest term that has had a leader.
 pub(super) fn check(world: &World, observation: &Observation, newest_term: u64) -> Result<(), String> {
     let (host, term) = (&world.hosts[observation.host], observation.standing.term.0);
     // The lease assumes that no clock jumps.

@@ -44,7 +44,7 @@ struct Slot {
     before: Option<u64>,
 }
 
-/// Every entry that any log has ever had.
+/// All entries ever observed in any member's log.
 #[derive(Default)]
 pub struct Slots {
     slots: BTreeMap<(u64, u64), Slot>,
@@ -53,7 +53,7 @@ pub struct Slots {
 }
 
 impl Slots {
-    /// The entry with this index and term.
+    /// Returns the entry with this index and term.
     pub fn entry(&self, index: u64, term: u64) -> Option<&Entry> {
         self.slots.get(&(index, term)).map(|slot| &slot.entry)
     }

@@ -12,11 +12,11 @@ use almadia_command::{ClusterVersion, Entry, MemberId, Term};
 use almadia_store::View;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The allowed difference from the true time. A member carries the time over partitions with a monotonic clock that may be 20 % wrong,
-/// and may take it from a heartbeat that was delayed. A faulty wall clock is wrong by an hour or more.
+/// Maximum difference from the true time. It allows for 20 % monotonic clock drift during partitions and for delayed
+/// heartbeats. A faulty wall clock is off by at least an hour.
 const ERROR_MS_MAX: u64 = 60_000;
 
-/// A leader stops waiting for its first timestamp after 3 s on its own clock, which may run 20 % fast.
+/// Minimum time that a leader waits for its first timestamp. Its timeout is 3 s, on a clock that may run 20 % fast.
 const FIRST_TIME_MS_MAX: u64 = 2_000;
 
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl LogTime {
         self.excused_from_ms.get_or_insert(now_ms);
     }
 
-    /// Checks that the committed log time is not ahead.
+    /// Checks that the committed log time is not ahead of the true time.
     pub(super) fn check(&mut self, time_ms: u64, voters: &Voters, now_ms: u64) -> Result<(), String> {
         let is_outvoted =
             |set: &BTreeSet<MemberId>| 2 * set.intersection(&self.suspects).count() >= set.len();
@@ -105,8 +105,8 @@ impl LogTime {
     }
 }
 
-/// Checks the log time after an entry, and the time and author of its revision. Returns the time of the entry's changes: 0 if it is
-/// unknown, and none if the cluster keeps no times yet.
+/// Checks the log time after an entry, and the timestamp and author of its revision. Returns the entry's timestamp: 0
+/// if unknown, or `None` if the cluster does not record timestamps yet.
 pub(super) fn check_entry(before: &View, entry: &Entry, after: &View) -> Result<Option<u64>, String> {
     if after.cluster_version() < ClusterVersion::HISTORY {
         return Ok(None);

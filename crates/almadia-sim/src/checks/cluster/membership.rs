@@ -8,17 +8,17 @@ use almadia_consensus::{MembershipEntry, read_membership_entry};
 use almadia_wal::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The memberships in the committed entries so far.
+/// Tracks the sequence of committed memberships.
 #[derive(Default)]
 pub struct Memberships {
     followed: usize,
     newest: Option<MembershipEntry>,
     left: BTreeSet<MemberId>,
-    /// Voters that the newest joint change replaces, until the caller takes them.
+    /// Voters replaced by the latest joint consensus change and not yet returned to the caller.
     replaced: Vec<MemberId>,
     /// Number of entries processed at the last report, and the text of that report.
     told: (usize, String),
-    /// The data directory of each id. A directory that never received its id may get another one later.
+    /// The data directory of each member ID. A directory that never received its ID may later be assigned another.
     instances: BTreeMap<MemberId, u64>,
 }
 
@@ -41,8 +41,8 @@ impl Memberships {
         self.newest.as_ref().map_or(&[], |newest| &newest.voters)
     }
 
-    /// Describes the newest membership, or returns none when it was already reported. It is called after every step, so it builds text only
-    /// for a new entry.
+    /// Describes the latest membership, or returns `None` if it was already reported. Formats only new entries, because
+    /// it runs after every step.
     pub fn news(&mut self) -> Option<String> {
         if std::mem::replace(&mut self.told.0, self.followed) == self.followed {
             return None;

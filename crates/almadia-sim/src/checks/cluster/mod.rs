@@ -272,12 +272,12 @@ impl Observer {
         self.progress.note_disturbance();
     }
 
-    /// Ends the progress check: the clients have stopped.
+    /// Disables the progress check after the clients have stopped.
     pub(crate) fn stop_expecting_writes(&mut self) {
         self.progress.has_ended = true;
     }
 
-    /// Takes the machine to which the progress check needs a probe write sent.
+    /// Takes the pending probe request: the machine that should receive a write for the progress check.
     pub(crate) fn take_probe(&mut self) -> Option<usize> {
         self.progress.probe.take()
     }
@@ -390,7 +390,7 @@ impl Observer {
         }
     }
 
-    /// Compares the whole state of every member.
+    /// Compares every member's full state with the reference replica.
     pub fn compare_all(&mut self, world: &World) {
         for host in &world.hosts {
             if let Some(member) = host.member() {
@@ -412,12 +412,12 @@ impl Observer {
         self.committed.len()
     }
 
-    /// The voters of the newest committed membership: two sets during a joint change.
+    /// Returns the voters of the latest committed membership: two sets during joint consensus.
     pub(crate) fn voters(&self) -> &[BTreeSet<MemberId>] {
         self.memberships.voters()
     }
 
-    /// The name of the volume of every member that has ever started.
+    /// Returns the volume ID of every member that has ever started.
     pub(crate) fn volumes(&self) -> &BTreeMap<MemberId, (usize, u64)> {
         &self.identities.volumes
     }
@@ -427,7 +427,7 @@ impl Observer {
         availability::is_majority(ids, self.memberships.voters())
     }
 
-    /// Whether the running members are a majority, also by the membership in each voter's log, which may be uncommitted.
+    /// Returns whether the running members form a majority, including under any uncommitted membership of a voter.
     pub(crate) fn has_running_majority(&self, world: &World) -> bool {
         let running = || {
             world
@@ -442,7 +442,7 @@ impl Observer {
         availability::is_quorum(&ids, self.voters(), in_logs)
     }
 
-    /// The replica that applied every committed entry, one by one.
+    /// Returns the reference replica, which has applied every committed entry in order.
     pub fn reference(&self) -> &Reference {
         &self.reference
     }
@@ -452,7 +452,7 @@ impl Observer {
         self.leaders.count()
     }
 
-    /// Unpacks every backup that a client has received, and compares it with the state at its position.
+    /// Restores each downloaded backup and compares it with the reference state at its log index.
     fn check_backups(&mut self, backups: &[Vec<u8>], now_ms: u64) {
         for bytes in backups {
             let view = self.reference.unpack_and_check(bytes);

@@ -1,11 +1,11 @@
-//! Checks liveness with slow, hung and full members and with long round trips.
+//! Checks liveness under slow, hung or full disks and high network latency.
 //!
-//! [`availability`](super::availability) demands nothing while disks or links are slow. This check does:
+//! [`availability`](super::availability) does not apply while disks or links are slow. This check requires that:
 //!
-//! - While a majority of the voters has working disks and links, a write commits within a bound derived from their delays,
-//!   and from the size of the snapshot if they are no majority without its receiver.
-//! - A leader with a hung disk or apply thread is replaced within the same bound.
-//! - While all voters are equally slow and nothing changes, the leader stays and every member stays ready.
+//! - While a majority of voters has working disks and links, a write commits within a deadline derived from their
+//!   latencies, and from the snapshot size if the majority depends on a member that is receiving one.
+//! - A leader with a hung disk or apply thread is replaced within the same deadline.
+//! - While all voters are equally slow and nothing changes, leadership is stable and every member stays ready.
 
 use super::availability::{Voter, Voters, connected_majority, is_majority};
 use crate::world::World;
@@ -17,7 +17,7 @@ const SYNC_MS_MAX: u64 = 3_000;
 /// Maximum round-trip time of a link that counts as working.
 const ROUND_TRIP_MS_MAX: u64 = 310;
 
-/// The bound on fast disks and links: time to replace a leader that cannot receive, with one split vote.
+/// Commit deadline with fast disks and links. It allows for replacing a leader that cannot receive, plus a split vote.
 const BASE_MS: u64 = 7_000;
 
 /// The syncs and round trips that the bound allows for: an election, a split vote, a truncation, the new leader's first
@@ -32,10 +32,10 @@ const PROBE_MS: u64 = 500;
 
 const LOOK_MS: u64 = 100;
 
-/// Leadership moves to a voter with a higher priority after 10 s, and may then move once more.
+/// Time allowed for two priority-based leadership transfers, each of which starts after 10 s.
 const PRIORITY_MS: u64 = 22_000;
 
-/// The slowest disk and link in a period.
+/// The highest disk and network latencies in a period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Delays {
     sync_ms: u64,
@@ -61,11 +61,11 @@ struct Wait {
     revision: i64,
     majority: Vec<Voter>,
     delays: Delays,
-    /// The time allowed for the largest snapshot transfer. Transfers do not add up, so endless attempts exceed the bound.
+    /// Time allowed for the largest snapshot transfer. It is not cumulative, so endless retries miss the deadline.
     snapshot_ms: u64,
 }
 
-/// A period in which all voters work with the same delays.
+/// A period in which all voters are running with equal latencies.
 struct SteadyState {
     since_ms: u64,
     voters: Vec<Voter>,
@@ -91,7 +91,7 @@ impl Progress {
         self.steady = None;
     }
 
-    /// `revision` is the last one committed. `voters` and `own` are as for the availability check.
+    /// Samples progress. `revision` is the last committed one; see the availability check for `voters` and `own`.
     pub(super) fn look<'a>(
         &mut self,
         world: &World,

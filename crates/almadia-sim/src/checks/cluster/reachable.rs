@@ -6,7 +6,7 @@ use crate::world::set::leader;
 use almadia_command::MemberId;
 use std::collections::BTreeMap;
 
-/// A member that one leader could reach for this long is alive. This is twice the failure detection timeout.
+/// Time that a member must be reachable from one leader to count as alive: twice the failure detection timeout.
 const HEARD_MS: u64 = 3_000;
 
 /// Polling interval, which is shorter than any fault.
@@ -60,7 +60,7 @@ impl Reachable {
         }
     }
 
-    /// Checks that a member that lost its vote was unreachable.
+    /// Checks that a member that was replaced as a voter was unreachable.
     pub fn is_dead(&self, id: MemberId, now_ms: u64) -> Result<(), String> {
         match self.since_ms.get(&id) {
             Some(since_ms) if since_ms + HEARD_MS <= now_ms => Err(format!(

@@ -9,7 +9,7 @@ pub(super) struct RenewedLease {
 }
 
 impl RenewedLease {
-    /// `committed` is the state after the last committed entry.
+    /// Checks the lease in `committed`, the state after the last committed entry.
     pub(super) fn check(&mut self, committed: &View) -> Result<(), String> {
         let existed = std::mem::replace(&mut self.exists, committed.leases().contains(PERSISTENT_LEASE));
         match existed && !self.exists {

@@ -1,6 +1,6 @@
 //! Checks state machine safety: at every applied index all members have the same state.
 //!
-//! That state must be the one that results from applying all committed entries one by one, without a restart.
+//! The expected state is the result of applying all committed entries in order, without a restart.
 
 use super::Observation;
 use super::commit::CommittedTerms;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 /// Number of old revisions to compact after each entry.
 const SLICE: usize = 64;
 
-/// The table holding the announcement that a journaled membership change consumes. The reference store journals none.
+/// The table of membership change announcements. Journaling a change consumes one, which the reference never does.
 const CLUSTER_TABLE: &str = "cluster";
 
 /// Digest of the state that is compared with the reference store.
@@ -289,7 +289,7 @@ fn names_its_term(command: &Command) -> Result<(), String> {
     }
 }
 
-/// The command in an entry, with its time and author.
+/// Decodes the command in a log entry, with its timestamp and author.
 pub(super) fn content_of(entry: &Entry) -> Result<almadia_command::Entry, String> {
     let proposal = Proposal::from_parts(entry.data.clone(), entry.checksum);
     let proposal = proposal.map_err(|error| format!("entry {}: {error}", entry.index))?;
@@ -297,7 +297,7 @@ pub(super) fn content_of(entry: &Entry) -> Result<almadia_command::Entry, String
         .map_err(|error| format!("entry {}: {error}", entry.index))
 }
 
-/// A record as clients see it.
+/// Converts a store record to etcd's `KeyValue`.
 fn key_value(record: &Record) -> KeyValue {
     KeyValue::decode(record.encoded()).expect("a record's bytes are an encoded KeyValue")
 }

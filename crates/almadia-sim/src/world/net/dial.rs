@@ -1,6 +1,6 @@
-//! Opens and closes simulated connections by the rules of the real transport.
+//! Opens and closes simulated connections, mirroring the production transport.
 //!
-//! The transport itself needs sockets. `docs/internals/peers.md` describes the rules that are repeated here.
+//! The production transport requires real sockets, so its rules (`docs/internals/peers.md`) are reimplemented here.
 
 use super::{DirectedLink, HostIndex, LOOK, Net, PendingVoteRequests, SimListener, State};
 use almadia_command::MemberId;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 /// Connect timeout, as in the server.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// A socket whose peer acknowledges nothing is closed after this time, as in the server.
+/// Timeout for unacknowledged data, after which the connection is closed, as in the server.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
 
 /// Connects one incarnation of a process to its peers.

@@ -1,6 +1,6 @@
-//! Walks the buckets of a bbolt file, holding one path from root to leaf.
+//! Traverses the buckets of a bbolt file, keeping one root-to-leaf path in memory.
 //!
-//! A walk visits no page twice, and a page yields no more bytes than it has. So time is linear in the file, whatever its bytes.
+//! Each page is visited at most once and yields at most its own size, so traversal takes linear time on any input.
 
 use super::{
     BRANCH_PAGE, BUCKET_BYTES, BUCKET_ELEMENT, ELEMENT_BYTES, HEADER_BYTES, LEAF_PAGE, MAGIC, META_BYTES,
@@ -37,11 +37,11 @@ pub(crate) struct Entry {
     is_bucket: bool,
 }
 
-/// The entries of a bucket in key order. Ends after an error.
+/// An iterator over a bucket's entries in key order. It stops after the first error.
 pub(crate) struct Entries<'a, F> {
     reader: &'a mut Reader<F>,
     path: Vec<Node>,
-    /// One bit for each page.
+    /// Bitmap of visited pages.
     visited: Vec<u8>,
     last_key: Bytes,
 }
@@ -50,7 +50,7 @@ struct Node {
     page: Bytes,
     is_leaf: bool,
     elements: std::ops::Range<usize>,
-    /// The end of the last element's data.
+    /// End offset of the previous element's data.
     consumed: usize,
 }
 
@@ -66,7 +66,7 @@ impl<F: Read + Seek> Reader<F> {
         Ok(Self { file, meta })
     }
 
-    /// Bytes up to the last allocated page.
+    /// Returns the database size in bytes, up to the last allocated page.
     pub(crate) fn bytes(&self) -> u64 {
         self.meta.pages * self.meta.page_bytes
     }
@@ -85,7 +85,7 @@ impl<F: Read + Seek> Reader<F> {
         Ok(names)
     }
 
-    /// A top-level bucket, if it exists.
+    /// Returns an iterator over the named top-level bucket, if it exists.
     pub(crate) fn bucket(&mut self, name: &str) -> Result<Option<Entries<'_, F>>, ReadError> {
         let mut buckets = self.walk(self.meta.root, Bytes::new())?;
         let found = buckets.find(|entry| entry.as_ref().map_or(true, |entry| entry.key == name));
