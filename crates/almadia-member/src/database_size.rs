@@ -19,7 +19,7 @@ const QUOTA_BYTES_MAX: u64 = i64::MAX as u64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DatabaseSize {
-    /// `in_use_bytes`, plus the garbage on disk if that counts against the quota.
+    /// `in_use_bytes`, plus the reclaimable disk space if no quota is configured.
     pub total_bytes: u64,
     /// The size of the live keys and values. If no quota is set, this includes uncompacted history.
     pub in_use_bytes: u64,

@@ -145,7 +145,7 @@ pub struct Status {
     /// The size of the segment files, but at least `live_bytes`, because recent data is only in the log. The difference
     /// between the two is garbage.
     pub disk_bytes: u64,
-    /// The size of the readable data, including uncompacted history.
+    /// The size of the live keys and values, excluding history.
     pub live_bytes: u64,
     /// Whether writes are rejected because the disk is nearly full.
     pub no_space: bool,

@@ -57,7 +57,7 @@ pub struct Report {
     /// The number of keys.
     #[prost(uint64, tag = "9")]
     pub keys: u64,
-    /// The size of the readable data, including uncompacted history.
+    /// The size of the live keys and values, excluding history.
     #[prost(uint64, tag = "10")]
     pub live_bytes: u64,
     /// The size of the segment files.
