@@ -1,4 +1,4 @@
-//! Converts a data directory of etcd in place, before a member starts from it.
+//! Converts an etcd data directory in place, before a member starts from it.
 
 use std::fmt::Display;
 use std::fs::{self, File, TryLockError};
@@ -32,11 +32,11 @@ pub struct ImportSummary {
     pub revision: Revision,
     /// The number of live keys.
     pub keys: u64,
-    /// Whether etcd had raised alarms, which still refuse writes.
+    /// Whether etcd had active alarms, which continue to block writes.
     pub has_alarms: bool,
 }
 
-/// Why a member cannot start from etcd's data directory.
+/// An error from importing an etcd data directory.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot start from etcd's data directory {}: {reason}", directory.display())]
 #[non_exhaustive]
@@ -46,7 +46,7 @@ pub struct ImportError {
 }
 
 impl ImportError {
-    /// The import of `directory` failed for this reason.
+    /// Creates an error for a failed import of `directory`.
     pub fn new(directory: &Path, reason: impl Display) -> Self {
         Self {
             directory: directory.to_owned(),
@@ -66,14 +66,14 @@ pub fn is_in_use(directory: &Path) -> bool {
         .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// Imports etcd's files. `wal_dir` is etcd's `--wal-dir`, and `random` draws numbers that do not repeat. `replace` calls its
-/// argument with an empty disk, and then replaces etcd's files with the content of that disk.
+/// Imports etcd's files. `wal_dir` is etcd's `--wal-dir`, and `random` generates unique random numbers. `replace` calls
+/// its argument with an empty disk, and then replaces etcd's files with the content of that disk.
 ///
-/// The members keep their ids. The cluster gets a new one that depends on the data, so that members with different data refuse each
-/// other.
+/// The members keep their IDs. The new cluster ID is derived from the data, so that members with different data reject
+/// each other.
 ///
 /// # Errors
-/// The files may lack acknowledged writes or cannot be read; they are unchanged then.
+/// Fails without modifying the files if they are unreadable or may be missing acknowledged writes.
 pub fn import(
     directory: &Path,
     wal_dir: Option<&Path>,
@@ -160,7 +160,7 @@ fn newest_wal(directory: &Path) -> Result<Option<PathBuf>, String> {
     Ok(files.into_iter().filter(is_wal).max())
 }
 
-/// Depends on etcd's cluster id, the members, and the whole state: the tables include the hash of the history.
+/// Derives the new cluster ID from etcd's cluster ID, the members and the tables, which include the history hash.
 fn cluster_id(etcd_cluster_id: u64, view: &View) -> ClusterId {
     let mut state = format!("{etcd_cluster_id} {} {}", view.revision(), view.compacted()).into_bytes();
     for part in view.sections().values().chain([view.membership()]) {
@@ -175,7 +175,7 @@ mod tests {
 
     /// Only etcd's exclusive lock counts as use, not a concurrent probe.
     #[test]
-    fn probe_is_not_mistaken_for_etcd() {
+    fn concurrent_lock_probe_is_not_reported_as_running_etcd() {
         let is_in_use_after = |lock: fn(&File) -> std::io::Result<()>| {
             let directory = tempfile::tempdir().unwrap();
             fs::create_dir_all(directory.path().join("member/snap")).unwrap();

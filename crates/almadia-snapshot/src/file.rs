@@ -39,7 +39,7 @@ enum Content {
     Etcd(EtcdSnapshot<File>, ForeignState),
 }
 
-/// Why a snapshot file cannot be opened.
+/// An error from opening a snapshot file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileError {
@@ -143,7 +143,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Checks the whole content without writing anything. The hash is that at `hash_revision`, or at the newest revision.
+    /// Verifies and summarizes the snapshot without writing. Hashes at `hash_revision`, by default the latest.
     pub fn inspect(self, hash_revision: Option<Revision>) -> Result<Summary, StorageError> {
         match self.content {
             Content::Almadia(archive) => archive.inspect(hash_revision),
@@ -214,12 +214,12 @@ impl SnapshotFile {
     }
 }
 
-/// Each segment is an open file. If the limit stays too low, opening one reports that.
+/// Raises the open file limit, because each segment needs a descriptor. A failure surfaces when a segment is opened.
 pub fn raise_open_files_limit() {
     let _ = almadia_disk::raise_open_files_limit();
 }
 
-/// The SHA-256 of a file's first `bytes`, if the file ends with it.
+/// Returns the SHA-256 of the first `bytes` bytes if it matches the file's trailing digest.
 fn matching_digest(mut file: &File, bytes: u64) -> io::Result<Option<String>> {
     file.rewind()?;
     let mut content = BufReader::with_capacity(BUFFER_BYTES, file.take(bytes));
@@ -233,7 +233,7 @@ fn matching_digest(mut file: &File, bytes: u64) -> io::Result<Option<String>> {
     Ok((sum.finish().as_ref() == wanted).then(|| wanted.iter().map(|byte| format!("{byte:02x}")).collect()))
 }
 
-/// The first eight bytes of the SHA-256 as a number: the source of the IDs of a restored cluster.
+/// Returns the first eight bytes of the SHA-256 as an integer. Used to derive the IDs of a restored cluster.
 pub fn short_digest(bytes: &[u8]) -> u64 {
     let sum = digest(&SHA256, bytes);
     let first = sum.as_ref()[..8].try_into().expect("a SHA-256 is 32 bytes long");

@@ -1,7 +1,7 @@
 //! Reads and writes snapshot files, and restores a member's data from them.
 //!
 //! [`etcd`] is etcd's format; Almadia's own is the store's archive. [`SnapshotFile`] opens a file of either format, and
-//! [`etcd_directory`] converts a data directory of etcd. Both write to a disk that the caller provides, and print nothing.
+//! [`etcd_directory`] converts an etcd data directory. Both write to a caller-provided disk, and print nothing.
 
 pub mod etcd;
 pub mod etcd_directory;

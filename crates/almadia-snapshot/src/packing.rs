@@ -1,6 +1,6 @@
 //! Recognizes compressed and archived snapshots, and unpacks gzip, zip and zstd.
 //!
-//! The unpacked copy is a file without a name, so it disappears with the process however that ends.
+//! The unpacked copy is an anonymous temporary file, so it is removed even if the process crashes.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
@@ -14,10 +14,10 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
 use crate::etcd::is_bbolt;
 
-/// The largest unpacked snapshot: twice the largest database that etcd recommends. Users unpack a larger one themselves.
+/// Maximum unpacked size: twice etcd's recommended database limit. Larger snapshots must be unpacked manually.
 const UNPACKED_BYTES_MAX: u64 = 16 << 30;
 
-/// A zip archive with more files is not searched for a snapshot.
+/// Maximum number of files in a zip archive that is searched for a snapshot.
 const ZIP_FILES_MAX: usize = 1000;
 
 /// The number of leading bytes needed to detect a file's format.
@@ -38,7 +38,7 @@ const OTHERS: [(usize, &[u8], &str, &str); 11] = [
     (0, b"Salted__", "encrypted with OpenSSL", "openssl enc -d"),
 ];
 
-/// The formats that are unpacked.
+/// The supported compression and archive formats.
 #[derive(Clone, Copy, Debug)]
 enum ContainerFormat {
     Gzip,
@@ -66,8 +66,8 @@ impl ContainerFormat {
     }
 }
 
-/// Returns the snapshot in `file`, positioned anywhere: the file itself, or a copy that is unpacked in the first writable directory
-/// of `scratch`.
+/// Returns `file` itself if it is not packed, or else an unpacked copy in the first writable directory of `scratch`.
+/// The seek position of the result is unspecified.
 pub(super) fn unpacked(file: File, scratch: &[&Path]) -> Result<File, String> {
     unpacked_within(file, scratch, UNPACKED_BYTES_MAX)
 }
@@ -127,7 +127,7 @@ fn check_is_snapshot(beginning: &[u8]) -> Result<(), String> {
 struct Scratch {
     file: File,
     bytes_max: u64,
-    /// The message for a larger snapshot.
+    /// The error message for a snapshot that exceeds the size limit.
     too_large: String,
 }
 
@@ -166,7 +166,7 @@ impl Scratch {
         Ok(())
     }
 
-    /// Copies a snapshot; stops at once if `content` is something else.
+    /// Copies `content` to the file. Fails early if it is not a snapshot.
     fn fill(&mut self, mut content: impl Read) -> io::Result<()> {
         let beginning = beginning(&mut content)?;
         check_is_snapshot(&beginning).map_err(|why| io::Error::other(format!("invalid content: {why}")))?;
@@ -180,7 +180,7 @@ impl Scratch {
     }
 }
 
-/// Unpacks the only snapshot in a zip archive. Other files may be beside it: RKE adds its cluster state, and macOS its attributes.
+/// Extracts the only snapshot in a zip archive, ignoring other files such as RKE cluster state or macOS attributes.
 fn unzip(file: File, copy: &mut Scratch) -> io::Result<()> {
     let mut buffer = vec![0; rawzip::RECOMMENDED_BUFFER_SIZE];
     let archive = ZipArchive::from_file(file, &mut buffer).map_err(io::Error::other)?;
@@ -296,7 +296,7 @@ mod tests {
     use proptest::prelude::*;
     use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
-    /// Returns data that only starts like a snapshot.
+    /// Returns dummy data with a snapshot signature.
     fn snapshot() -> Vec<u8> {
         let numbers = (0..1000_u32).flat_map(|number| (number * number).to_le_bytes());
         b"ALMA-bak".iter().copied().chain(numbers).collect()

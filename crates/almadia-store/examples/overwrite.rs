@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 256;
 const MADE: usize = 8192;
 /// Number of revisions that compaction retains, and the number between compactions.
 const READABLE: i64 = 10_000;
-/// Revisions in one slice of compaction; one slice follows each batch.
+/// Number of revisions per compaction slice. One slice runs after each batch.
 const SLICE: usize = 500;
 
 struct Bench {
@@ -46,7 +46,7 @@ impl Bench {
         outcome.result.expect("nothing here is refused");
     }
 
-    /// Puts these keys; with `compacting`, a slice of compaction follows each batch.
+    /// Writes the numbered keys. If `compacting` is set, runs a compaction slice after each batch.
     fn put_all(&mut self, mut numbers: impl Iterator<Item = u64>, compacting: bool) -> CpuTimes {
         let mut spent = CpuTimes::default();
         loop {

@@ -1,4 +1,4 @@
-//! Measures a checkpoint and a restart: seconds, bytes, CPU.
+//! Measures the duration, size and CPU time of a checkpoint and a restart.
 //!
 //! `cargo run --release -p almadia-store --example restart -- [directory [keys [value bytes [load threads]]]]`
 //! (1,000,000 keys of 256 bytes, 2 threads). Without a directory it uses a temporary one.
@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 type Failure = Box<dyn std::error::Error>;
 
-/// Puts per entry of the log.
+/// Number of puts per log entry.
 const TOGETHER: u64 = 100;
 
 fn main() -> Result<(), Failure> {
@@ -94,14 +94,14 @@ fn key_of(key: u64) -> Bytes {
     format!("/registry/pods/namespace-{:03}/pod-{spread:016x}", spread % 100).into()
 }
 
-/// Half of the value compresses and half does not, as with Kubernetes' objects.
+/// Generates a value that is half compressible, like a Kubernetes object.
 fn value_of(seed: u64, len: usize) -> Bytes {
     let mut rng = TestRng::new(seed);
     let byte = |at: usize| if at % 16 < 8 { b'a' } else { rng.next_u64() as u8 };
     (0..len).map(byte).collect()
 }
 
-/// Runs `work` and prints what it cost.
+/// Runs `work` and prints its resource usage.
 fn measure<T>(what: &str, work: impl FnOnce() -> T) -> T {
     let (started, cpu) = (Instant::now(), cpu_seconds());
     let result = work();

@@ -1,6 +1,6 @@
-//! Applies one command to the state, the same way on every member.
+//! Applies a command to the state deterministically.
 //!
-//! The outcome depends only on the state and the command. No content of a command makes it panic.
+//! The outcome depends only on the state and the command. No command can cause a panic.
 
 use crate::auth;
 use crate::bounds::Bounds;
@@ -40,8 +40,8 @@ pub(crate) fn apply(
     apply_command(state, term, command, &[], heard)
 }
 
-/// Applies a command from an entry of `term` to the state, and journals it. Its revision or event gets the stored
-/// `provenance`. `heard` affects only the response, never the state.
+/// Applies a command from an entry of `term` to the state, and journals it. The encoded `provenance` is attached to the
+/// resulting revision or event. `heard` affects only the response, never the state.
 pub(crate) fn apply_command(
     state: &mut View,
     term: Term,
@@ -97,7 +97,7 @@ fn check_alarms(state: &View, kind: &Kind) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether a command takes space that a compaction cannot free.
+/// Returns true if the command consumes space that compaction cannot reclaim.
 pub fn stores(kind: &Kind) -> bool {
     match kind {
         Kind::Put(_) | Kind::LeaseGrant(_) | Kind::Import(_) => true,
@@ -209,11 +209,11 @@ fn seal(state: &View, compacted_before: Revision) -> Sealed {
     }
 }
 
-/// The changes of one command. Together they make one revision, if there are any.
+/// Writes the changes of one command, if any, as a single revision.
 struct Writer<'a> {
     state: &'a mut View,
     main: Revision,
-    /// Changes so far; also the sub-revision of the next one.
+    /// Number of changes so far, which is also the next sub-revision.
     changes: u32,
     provenance: &'a [u8],
     heard: ResponseMode,
@@ -238,7 +238,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Adds a version to the index, the revision log and the sizes.
+    /// Adds a version to the index and the revision log, and updates the size statistics.
     fn add(&mut self, key: &[u8], make: impl FnOnce(Option<&Record>) -> Record) -> Option<Record> {
         let (record, previous) = self.state.insert(key, make);
         self.log(record);
@@ -348,7 +348,7 @@ impl Executor for Writer<'_> {
     }
 }
 
-/// Builds the record that a put replaces the current one with.
+/// Builds the new record for a put, given the key's current record.
 fn put_over(live: Option<&Record>, put: &Put, (main, sub): Position, provenance: &[u8]) -> Record {
     let value = if put.ignore_value {
         live.map_or(&[][..], Record::value)

@@ -19,7 +19,7 @@ pub(crate) enum End<'a> {
 }
 
 impl<'a> Bounds<'a> {
-    /// etcd's rule: an empty `range_end` means only the key; one zero byte means every key from `key` on.
+    /// Follows etcd: an empty `range_end` selects only `key`, and a single zero byte selects all keys >= `key`.
     pub(crate) fn new(key: &'a [u8], range_end: &'a [u8]) -> Self {
         let end = match range_end {
             [] => End::Only,

@@ -1,7 +1,7 @@
 //! Reads the changes of a key range in pages, with provenance and previous versions.
 //!
 //! The changes of a few keys are found through the index, so their cost does not depend on the length of the history.
-//! Otherwise the history is scanned. A caller holds a view only for the time of one page.
+//! Otherwise the history is scanned. A caller holds a view only while reading one page.
 
 use crate::bounds::{Bounds, End};
 use crate::index::{EntryRef, Span};
@@ -21,17 +21,17 @@ const CHANGE_BYTES: u64 = 128;
 /// A page ends at the next revision boundary after scanning this many bytes, or immediately after twice as many.
 const SCANNED_BYTES_MAX: u64 = 8 << 20;
 
-/// A range with more keys is scanned: each page would visit all of them in the index.
+/// Maximum range size for index lookups, which visit every key for each page. Larger ranges scan the history.
 const INDEXED_KEYS_MAX: u64 = 8192;
 
-/// A range with more keys than this is also scanned if it has more than one in [`INDEXED_SHARE`] of all keys.
+/// Ranges with more keys than this also use a history scan if they exceed 1/[`INDEXED_SHARE`] of all keys.
 const FEW_KEYS: u64 = 64;
 const INDEXED_SHARE: u64 = 8;
 
-/// A page takes fewer versions than this from the index, unless they all belong to one revision.
+/// Exclusive limit on the versions read from the index per page, unless they all belong to one revision.
 const INDEXED_VERSIONS_MAX: usize = 4096;
 
-/// Selects changes.
+/// The parameters of a change history query.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ChangeQuery {
@@ -41,9 +41,9 @@ pub struct ChangeQuery {
     pub range_end: Bytes,
     /// The position of the first change.
     pub from: Position,
-    /// The last revision.
+    /// The last revision to include.
     pub last: Revision,
-    /// Includes the previous version of each key.
+    /// Whether to include the previous version of each key.
     pub previous: bool,
     /// Page size limit, which the last change may exceed. A page that is half full ends at the next revision boundary.
     pub bytes_max: u64,
@@ -79,13 +79,13 @@ impl ChangeQuery {
 pub struct Change {
     /// The new version or the tombstone.
     pub record: Record,
-    /// The version that it replaced, if that was requested and exists. Changes of the compacted revision have none.
+    /// The previous version, if it exists and was requested. Always `None` at the compacted revision.
     pub previous: Option<Record>,
     /// The time and author of its revision.
     pub provenance: Provenance,
 }
 
-/// Consecutive changes.
+/// One page of consecutive changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ChangePage {
@@ -96,7 +96,7 @@ pub struct ChangePage {
 }
 
 impl View {
-    /// Reads one page of the changes that `query` selects and whose key `is_wanted`. May wait for the disk.
+    /// Reads one page of the changes that match `query` and the key filter `is_wanted`. May block on disk I/O.
     ///
     /// # Errors
     /// [`Refusal::Compacted`] if the query begins before the compacted revision; [`Refusal::Corrupt`] when an evicted
@@ -138,7 +138,7 @@ impl View {
             && keys <= FEW_KEYS.max(self.index.total().entries / INDEXED_SHARE)
     }
 
-    /// The provenance of the revision of a record, which is not before the compacted revision.
+    /// Returns the provenance of a record's revision, which must not be below the compacted revision.
     fn provenance_of(&self, record: &Record) -> Result<Provenance, Refusal> {
         let revision = record.mod_revision();
         if let Some(provenance) = record.provenance() {

@@ -15,13 +15,13 @@ use almadia_command::{Actor, AlarmKind, Cause, ClusterVersion, Control, ControlK
 use bytes::Bytes;
 use prost::Message;
 
-/// The replicated state that concerns the cluster as a whole.
+/// Replicated cluster-wide state.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct ClusterTable {
     /// The cluster version, or 0 if it was never raised.
     #[prost(uint32, tag = "1")]
     version: u32,
-    /// The log time: the highest time of any applied entry.
+    /// The log time, which is the latest timestamp of any applied entry.
     #[prost(uint64, tag = "2")]
     time_ms: u64,
     /// The revision and the time at which the version reached [`ClusterVersion::HISTORY`].
@@ -31,12 +31,12 @@ pub(crate) struct ClusterTable {
     start_ms: u64,
     #[prost(message, optional, tag = "5")]
     announcement: Option<Announcement>,
-    /// The first log time; it never changes.
+    /// The first log time, which permanently identifies this history.
     #[prost(uint64, tag = "6")]
     lineage: u64,
 }
 
-/// The provenance of the next membership entry, if that has the same term.
+/// The provenance to attach to the next membership entry of the same term.
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Announcement {
     #[prost(uint64, tag = "1")]
@@ -51,7 +51,7 @@ impl ClusterTable {
         self.version >= ClusterVersion::HISTORY.0
     }
 
-    /// The last revision without provenance, and the time from which later ones have it (0 if unknown).
+    /// Returns the last revision without provenance, and the time at which recording began (0 if unknown).
     pub(crate) fn history_start(&self) -> Option<(Revision, u64)> {
         (self.has_history()).then_some((Revision(self.start_revision), self.start_ms))
     }
@@ -119,21 +119,21 @@ impl View {
         ClusterVersion(self.cluster.version).max(ClusterVersion::INITIAL)
     }
 
-    /// The log time: the highest time of any applied entry, in milliseconds since 1970. It is 0 below
-    /// [`ClusterVersion::HISTORY`].
+    /// Returns the log time: the latest timestamp of any applied entry, in milliseconds since the Unix epoch. It is 0
+    /// below [`ClusterVersion::HISTORY`].
     pub fn time_ms(&self) -> u64 {
         self.cluster.time_ms
     }
 
-    /// Identifies this history, also after a restore has given the cluster a new ID: the first log time. It is 0 while
-    /// there is none.
+    /// Returns an identifier for this history that is stable even if a restore changes the cluster ID. It is the first
+    /// log time, or 0 if there is none yet.
     pub fn lineage(&self) -> u64 {
         self.cluster.lineage
     }
 }
 
-/// Applies a control command, whose entry has this stored provenance. [`CommandResponse`] has no variant for these commands,
-/// so they share that of another command without a result.
+/// Applies a control command with its entry's encoded provenance. [`CommandResponse`] has no variant for control
+/// commands, so they reuse the empty `LeaseCheckpoint` response.
 pub(crate) fn apply(
     state: &mut View,
     actor: Option<&Actor>,

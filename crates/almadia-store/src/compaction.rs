@@ -37,11 +37,11 @@ pub(crate) struct Compaction {
     history: Option<Sweep>,
     /// The value sweep. It pauses while the store is within budget, so keys are evicted round-robin.
     values: Option<Sweep>,
-    /// Evicts all values, whatever the budget.
+    /// The sweep that evicts all values regardless of the budget.
     all_values: Option<Sweep>,
 }
 
-/// The revisions with which the last complete sweeps began.
+/// The starting revision of the last completed sweep of each kind.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SweptRevisions {
     pub(crate) compacted: Revision,
@@ -83,7 +83,7 @@ impl Compaction {
         self.evict_values(state, value_horizon(state), effort(EFFORT_PER_REVISION));
     }
 
-    /// Continues the sweep over histories, or begins one.
+    /// Advances the history sweep, starting it if necessary.
     pub(crate) fn sweep_history(&mut self, state: &mut View, visits: SweepFlags, effort: u64) {
         if let Some(began) = advance(&mut self.history, state, visits, state.released, effort) {
             (state.swept.compacted, state.swept.superseded) = (began.compacted, began.evictable);
@@ -99,7 +99,7 @@ impl Compaction {
         evict_regardless_of_budget(&mut self.all_values, state, effort).is_none()
     }
 
-    /// Evicts some values up to revision `horizon` if the store is over its budget; false when there is nothing to do.
+    /// Evicts some values up to revision `horizon` if the store is over budget. Returns false if there is no work.
     pub(crate) fn evict_values(&mut self, state: &mut View, horizon: Revision, effort: u64) -> bool {
         if !has_surplus(state) {
             return false;
@@ -115,7 +115,7 @@ impl Compaction {
     }
 }
 
-/// Asserts that a checkpoint at `checkpointed` has every record that has left the revision log, and so every record that is evicted.
+/// Asserts that the checkpoint covers every record released from the revision log, and thus every evicted record.
 pub(crate) fn assert_evicted_on_disk(state: &View, checkpointed: Revision) {
     // These bugs break the invariant on purpose, for the simulator's own checks to find.
     let is_broken =
@@ -214,7 +214,7 @@ pub(crate) fn release_some(state: &mut View) {
     release(state, RELEASED_PER_PUBLICATION_MAX);
 }
 
-/// Returns true if a slice would have work to do.
+/// Returns true if compaction or eviction work is pending.
 pub(crate) fn has_leftovers(state: &View) -> bool {
     state.compaction_pending()
         || can_release(state)
@@ -240,7 +240,7 @@ fn has_new_segments(state: &View) -> bool {
         .is_some_and(|paged| !Arc::ptr_eq(&paged.segments, &paged.pager.newest.load()))
 }
 
-/// Returns false until the revision log has released all it can, so that one sweep evicts everything.
+/// Whether superseded versions are due for eviction. Waits for the revision log to drain, so that one sweep suffices.
 fn has_superseded(state: &View) -> bool {
     state.paged.as_ref().is_some_and(|paged| {
         state.swept.superseded < paged.evict_to.min(state.released) && !can_release(state)

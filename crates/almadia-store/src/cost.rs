@@ -13,7 +13,7 @@ const VALUE_COST: u64 = 512;
 /// Cost of a rare command that rebuilds or drops a table of unknown size.
 const ADMINISTRATIVE_COST: u64 = 1024;
 
-/// Returns an upper estimate of the cost, at least 1. A transaction's ranges count only if a client is waiting.
+/// Returns an upper bound on the cost, at least 1. A transaction's ranges count only if a client is waiting.
 pub(crate) fn of(state: &View, command: &Command, is_awaited: bool) -> u64 {
     match &command.kind {
         Some(Kind::Put(put)) => of_put(state, put),
@@ -27,7 +27,7 @@ pub(crate) fn of(state: &View, command: &Command, is_awaited: bool) -> u64 {
 }
 
 impl View {
-    /// An upper estimate of the keys that `command` visits, if it is applied to this view for a waiting client.
+    /// Returns an upper bound on the keys that `command` visits when applied to this view for a waiting client.
     pub fn cost(&self, command: &Command) -> u64 {
         of(self, command, true)
     }
@@ -37,7 +37,7 @@ fn of_put(state: &View, put: &Put) -> u64 {
     per_key(put.ignore_value && state.may_load(0))
 }
 
-/// Counts both branches. The decoder bounds the nesting.
+/// Returns the combined cost of both branches. The decoder limits the recursion depth.
 fn of_txn(state: &View, txn: &Txn, is_awaited: bool) -> u64 {
     let compares = txn.compares.iter().map(|compare| {
         let loads = matches!(compare.target, Some(CompareTarget::Value(_))) && state.may_load(0);

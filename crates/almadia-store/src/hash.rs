@@ -1,17 +1,17 @@
 //! Computes a hash over every change ever made, to compare the stores of members.
 //!
-//! It is a sum. So the hash at an earlier revision is found by subtracting the later changes, and compaction, which members do at different
-//! times, does not change it. It finds members that differ; it does not protect against malicious changes.
+//! The hash is additive, so subtracting later changes yields the hash at an earlier revision. It is unaffected by
+//! compaction, which members run at different times. It detects divergence, but not malicious changes.
 
 use crate::record::Record;
 use crate::table::{Table, TableError};
 use almadia_command::{LogIndex, Revision};
 use bytes::Bytes;
 
-/// etcd's HashKV of a store without changes.
+/// The value that etcd's HashKV returns for an empty store.
 const OF_NOTHING: u32 = 1_084_519_789;
 
-/// The sum over all changes up to some revision.
+/// The sum of the hashes of all changes up to a revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HistoryHash(pub(crate) u64);
 
@@ -38,7 +38,7 @@ impl HistoryHash {
     }
 }
 
-/// The encoded record holds key, value, revisions, version and lease. Its sub-revision and whether it is a tombstone are added here.
+/// Hashes the encoded record (key, value, revisions, version, lease), its sub-revision and its tombstone flag.
 fn hash_of(record: &Record) -> u64 {
     let (main, sub) = record.position();
     let place = scatter(main.0.cast_unsigned()) ^ (u64::from(sub) << 1 | u64::from(record.is_tombstone()));
@@ -70,8 +70,8 @@ impl Table for HistoryHash {
     }
 }
 
-/// The whole state at the entry of a compaction, to be hashed later: every member applies the same entry, so members that agree have the
-/// same hash there.
+/// The state captured at a compaction entry, for hashing later. Every member captures it at the same log index, so
+/// consistent members compute the same hash.
 #[derive(Clone, Debug)]
 pub struct Sealed {
     /// The log index of the compaction.
@@ -84,7 +84,7 @@ pub struct Sealed {
     pub(crate) tables: SealedTables,
 }
 
-/// The small tables at that entry. Cheap to clone.
+/// The metadata tables at that entry. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct SealedTables {
     pub(crate) leases: crate::lease::LeaseTable,
@@ -97,8 +97,8 @@ pub(crate) struct SealedTables {
 }
 
 impl Sealed {
-    /// Hashes the whole state. This encodes the small tables and takes time proportional to their size, so do not call
-    /// it on the apply thread.
+    /// Hashes the whole state. This encodes the metadata tables and takes time proportional to their size, so do not
+    /// call it on the apply thread.
     pub fn hash(&self) -> u64 {
         let tables = &self.tables;
         let parts = [

@@ -1,4 +1,4 @@
-//! Applies the revisions of another cluster, and rejects other writes until the last has arrived.
+//! Imports another cluster's revisions, rejecting other writes until the import completes.
 
 use crate::auth::AuthTable;
 use crate::journal::Content;
@@ -17,7 +17,7 @@ const BATCH_BYTES_MAX: usize = 256 << 20;
 /// Upper bound for imported revisions and versions, so that incrementing them never overflows.
 pub(crate) const NUMBER_MAX: i64 = i64::MAX / 2;
 
-/// The progress of an import; empty if there never was one. No `Debug`: parts may contain password hashes.
+/// Import progress, empty if no import has started. Omits `Debug` because batch parts may contain password hashes.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[prost(skip_debug)]
 pub(crate) struct ImportTable {
@@ -68,7 +68,7 @@ pub(crate) fn check(state: &View, kind: &Kind) -> Result<(), Refusal> {
     }
 }
 
-/// Applies a step. Its revisions get the stored `provenance`; only the start and the end of an import are journaled.
+/// Applies an import step, attaching `provenance` to its revisions. Only the import's start and end are journaled.
 pub(crate) fn apply(
     state: &mut View,
     import: &Import,
@@ -166,7 +166,7 @@ fn add_batch(state: &mut View, batch: &ImportBatch, provenance: &[u8]) -> Option
     Some(())
 }
 
-/// Whether a put or a delete could have made the record.
+/// Returns true if the record is a valid result of a put or a delete.
 pub(crate) fn is_possible(record: &Record) -> bool {
     let is_put = (1..NUMBER_MAX).contains(&record.version())
         && (Revision(2)..=record.mod_revision()).contains(&record.create_revision());

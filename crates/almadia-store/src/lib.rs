@@ -4,7 +4,7 @@
 //! use without locks. The result depends only on the log: there is no clock, no randomness and no hash map order, and no command makes it
 //! panic. `docs/internals/store.md` describes the parts.
 //!
-//! Only [`disk`], which keeps checkpoints, uses files. With [`PagingBudget`], records that a checkpoint holds may leave memory.
+//! Only [`disk`], which keeps checkpoints, uses files. With [`PagingBudget`], checkpointed records may be evicted.
 
 mod alarm;
 mod apply;

@@ -30,7 +30,7 @@ pub enum CommandResponse {
     },
     /// A transaction was executed.
     Txn(TxnResult),
-    /// The compacted revision was moved.
+    /// The compacted revision was advanced.
     Compact,
     /// Keys were read.
     Range(RangeResult),
@@ -54,7 +54,7 @@ pub enum CommandResponse {
     Alarm(Vec<Alarm>),
     /// A downgrade was prepared or cancelled.
     Downgrade,
-    /// A step of an import was applied, now or earlier.
+    /// An import step was applied, or had already been applied.
     Import {
         /// Whether the import is complete and the store accepts writes.
         is_finished: bool,
@@ -83,7 +83,7 @@ pub struct OpResult {
 /// The response to a range request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeResult {
-    /// The records in the requested order. They may contain values even if the request asked only for keys: the encoder leaves them out.
+    /// The records in the requested order. Keys-only results may still contain values, which the encoder omits.
     pub records: Vec<Record>,
     /// The number of keys in the range at that revision, before limit and filters.
     pub count: i64,
@@ -94,52 +94,52 @@ pub struct RangeResult {
 /// Why a command or a read was rejected. A rejected command has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// A put that keeps the value or the lease of a key that does not exist.
+    /// A put reuses the value or lease of a key that does not exist.
     #[error("key not found: ignore_value and ignore_lease require an existing key")]
     KeyNotFound,
-    /// A put with a lease that does not exist.
+    /// The lease does not exist.
     #[error("requested lease not found")]
     LeaseNotFound,
-    /// A revision below the compacted one, or, for a compaction, not above it.
+    /// The revision is below the compacted revision or, for a compaction, equal to it.
     #[error("required revision has been compacted")]
     Compacted,
-    /// A revision that the store has not reached.
+    /// The revision is greater than the current revision.
     #[error("required revision is a future revision")]
     FutureRevision,
-    /// No memory or disk is left, or a quota would be exceeded.
+    /// Memory or disk space is exhausted, or a quota would be exceeded.
     #[error("database space exceeded")]
     NoSpace,
-    /// A command or an operation of a transaction without content.
+    /// A command or transaction operation is empty.
     #[error("the request contains an empty operation")]
     EmptyOperation,
-    /// A key that is empty.
+    /// The key is empty.
     #[error("key is not provided")]
     EmptyKey,
-    /// A key longer than a record can hold.
+    /// The key exceeds the maximum length.
     #[error("key is too long")]
     KeyTooLong,
-    /// An unknown sort order.
+    /// The sort option is invalid.
     #[error("invalid sort target")]
     InvalidSort,
     /// Transactions nested deeper than [`crate::NESTING_MAX`].
     #[error("the transaction exceeds the maximum nesting depth")]
     NestedTooDeeply,
-    /// A transaction that writes, where only reads are allowed.
+    /// The transaction contains a write, but only reads are allowed.
     #[error("a transaction that writes cannot be executed as read-only")]
     NotReadOnly,
-    /// A lease with this id exists already.
+    /// A lease with this ID already exists.
     #[error("lease already exists")]
     LeaseExists,
-    /// A leader of an earlier term found the lease expired, or measured its time: a client may have kept it alive since.
+    /// A lease expiry or checkpoint came from an earlier term. A client may have renewed the lease since.
     #[error("the request was proposed by the leader of an earlier term")]
     StaleTerm,
-    /// A member's data differs from that of the others: no changes until the alarm is cleared. For a read: an evicted record cannot be read.
+    /// The CORRUPT alarm blocks writes because members have diverged, or a read could not load an evicted record.
     #[error("data corruption detected: the CORRUPT alarm is active, or a value cannot be read from disk")]
     Corrupt,
-    /// A downgrade is prepared already.
+    /// A downgrade is already in progress.
     #[error("a downgrade is already in progress")]
     DowngradeInProgress,
-    /// No downgrade is prepared.
+    /// No downgrade is in progress.
     #[error("no downgrade is in progress")]
     NoDowngrade,
     /// An auth check failed.
@@ -154,7 +154,7 @@ pub enum Refusal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.text())]
 pub enum ImportRefusal {
-    /// A write before the final batch.
+    /// Writes are rejected until the final batch has been imported.
     InProgress,
     /// The store is not empty.
     NotEmpty,
@@ -162,7 +162,7 @@ pub enum ImportRefusal {
     OtherSource,
     /// The step is out of sequence, or a newer importer has taken over.
     Superseded,
-    /// A batch is over its limit.
+    /// A batch exceeds the size limit.
     TooLarge,
     /// A batch does not continue the store's history.
     Inconsistent,
@@ -208,16 +208,16 @@ pub enum AuthRefusal {
     /// The user `root` does not have the role `root`.
     #[error("root user does not have the root role")]
     RootRoleMissing,
-    /// A user with this name exists already.
+    /// A user with this name already exists.
     #[error("user already exists")]
     UserExists,
     /// The user does not exist.
     #[error("user not found")]
     UserNotFound,
-    /// A role without a name.
+    /// The role name is empty.
     #[error("role name is empty")]
     RoleEmpty,
-    /// A role with this name exists already.
+    /// A role with this name already exists.
     #[error("role already exists")]
     RoleExists,
     /// The role does not exist.
@@ -229,10 +229,10 @@ pub enum AuthRefusal {
     /// The role does not have the permission.
     #[error("the permission is not granted to the role")]
     PermissionNotGranted,
-    /// A permission without keys.
+    /// The request specifies no permission.
     #[error("no permission was specified")]
     PermissionNotGiven,
-    /// A change that would lock all users out, or a permission for no key.
+    /// The change would lock out all users, or the permission covers no key.
     #[error("the change would lock out all users, or the permission covers no key")]
     InvalidManagement,
     /// Auth is disabled.

@@ -18,7 +18,7 @@ const NAME_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Provenance {
-    /// Milliseconds since 1970 on the cluster clock; 0 if unknown.
+    /// Milliseconds since the Unix epoch on the cluster clock; 0 if unknown.
     pub time_ms: u64,
     /// An encoded [`Author`]; empty if unknown.
     pub author: Bytes,
@@ -37,12 +37,12 @@ impl Provenance {
     }
 }
 
-/// The time in the stored form; 0 if unknown.
+/// Extracts the timestamp from encoded provenance, or 0 if it is unknown.
 pub(crate) fn time_ms(mut bytes: &[u8]) -> u64 {
     decode_varint(&mut bytes).unwrap_or(0)
 }
 
-/// Replaces the content of `into` by the stored form. A `cause` overrides that of the author.
+/// Encodes provenance into `into`, replacing its contents. If set, `cause` overrides the author's cause.
 pub(crate) fn encode(time_ms: u64, author: &[u8], cause: Option<Cause>, into: &mut Vec<u8>) {
     into.clear();
     if time_ms == 0 && author.is_empty() && cause.is_none() {

@@ -19,7 +19,7 @@ const KEYS_PER_EVICTED_CHANGE: u64 = 16;
 /// The revision to read at; `None` is the current state, which inside a transaction includes its own writes.
 pub(crate) type ReadRevision = Option<Revision>;
 
-/// Checks that apply to every range, in a transaction or not.
+/// Validates a range request, whether standalone or part of a transaction.
 pub(crate) fn check(range: &Range) -> Result<(), Refusal> {
     if range.key.is_empty() {
         return Err(Refusal::EmptyKey);
@@ -28,7 +28,7 @@ pub(crate) fn check(range: &Range) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The revision rule for a range outside a transaction: 0 and below mean the current state.
+/// Resolves the revision of a standalone range. Zero or a negative value selects the current state.
 pub(crate) fn standing_alone(view: &View, revision: i64) -> Result<ReadRevision, Refusal> {
     if revision <= 0 {
         Ok(None)
@@ -37,8 +37,8 @@ pub(crate) fn standing_alone(view: &View, revision: i64) -> Result<ReadRevision,
     }
 }
 
-/// The revision rule for a range in a transaction: only 0 means the current state. The revision that the transaction itself makes is in the
-/// future.
+/// Resolves the revision of a range in a transaction. Only 0 selects the current state. The transaction's own revision
+/// counts as a future revision.
 pub(crate) fn in_transaction(view: &View, revision: i64) -> Result<ReadRevision, Refusal> {
     if revision == 0 {
         return Ok(None);
@@ -242,8 +242,8 @@ enum Order {
     By {
         /// A total order. Ties are broken by key, as in etcd for up to 12 records.
         compare: fn(&Record, &Record) -> Ordering,
-        /// etcd applies the limit before sorting when the request has no order and no filter: it sorts the first `limit + 1` keys, then
-        /// cuts. Seen on 3.5.30.
+        /// Whether to sort only the first `limit + 1` keys and then truncate. etcd does this if the request has no sort
+        /// order and no filter (observed on 3.5.30).
         within_limit: bool,
     },
 }
@@ -315,7 +315,7 @@ fn count(view: &View, bounds: Bounds<'_>, span: Span, at: ReadRevision) -> u64 {
     walk.filter_map(|entry| entry.version_at(at)).count() as u64
 }
 
-/// The keys within `bounds` that were created after `revision`, less those that were deleted.
+/// Returns the net change in the number of keys within `bounds` since `revision`.
 fn growth(view: &View, bounds: Bounds<'_>, revision: Revision) -> Result<i64, Refusal> {
     let change = |record: Cow<'_, Record>| match record.is_tombstone() {
         _ if !bounds.contains(record.key()) => 0,

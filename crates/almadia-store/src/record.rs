@@ -30,7 +30,7 @@ const TOMBSTONE: u32 = 1;
 const HAS_PROVENANCE: u32 = 2;
 const FLAG_BITS: u32 = 2;
 
-/// Reference count, length and header.
+/// Per-record overhead for the reference count, length and header.
 const OVERHEAD_BYTES: u64 = 32;
 
 /// The position of a record in the store's history: its revision and sub-revision.
@@ -41,7 +41,7 @@ pub(crate) fn end_of(revision: Revision) -> Position {
     (Revision(revision.0.saturating_add(1)), 0)
 }
 
-/// The longest key a record can hold: far above what one request may contain.
+/// Maximum key length in a record, which is far above the request size limit.
 pub const KEY_BYTES_MAX: usize = (u32::MAX >> FLAG_BITS) as usize;
 
 /// One version of a key, or its tombstone. Cheap to clone, eight bytes wide.
@@ -56,11 +56,11 @@ pub struct Record {
     inner: ThinArc<Header, u8>,
 }
 
-/// Fields that are not in the bytes, or that must be read quickly.
+/// Fields that are not part of the encoding, or are cached for fast access.
 #[derive(Clone, Copy)]
 struct Header {
     mod_revision: i64,
-    /// With [`HAS_PROVENANCE`] the number within the revision is 0, and this is the length of the provenance.
+    /// The sub-revision or, if [`HAS_PROVENANCE`] is set, the provenance length. That flag implies sub-revision 0.
     sub_or_provenance_len: u32,
     /// The key's length, shifted left by [`FLAG_BITS`].
     key_len_and_flags: u32,
@@ -69,7 +69,7 @@ struct Header {
 /// The fields of a new record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordParts<'a> {
-    /// The revision that made this version.
+    /// The revision that created this version.
     pub main: Revision,
     /// The zero-based sub-revision.
     pub sub: u32,
@@ -93,7 +93,7 @@ pub enum RecordError {
     /// The bytes are not the canonical encoding of a key-value pair with a key.
     #[error("the record at revision {0} is not a valid encoded key-value pair")]
     Malformed(Revision),
-    /// A field in the bytes differs from the same field stored next to them.
+    /// An encoded field does not match its separately stored copy.
     #[error("the record at revision {0} does not match its stored metadata")]
     Disagrees(Revision),
 }
@@ -109,10 +109,10 @@ struct Fields {
 }
 
 impl Record {
-    /// Makes a record.
+    /// Creates a record from its fields.
     ///
     /// # Panics
-    /// When the key is empty or longer than [`KEY_BYTES_MAX`]: the caller must reject both before.
+    /// Panics if the key is empty or longer than [`KEY_BYTES_MAX`]. The caller must validate it first.
     pub fn from_parts(parts: RecordParts<'_>) -> Self {
         Self::stamped(parts, &[])
     }
@@ -128,10 +128,10 @@ impl Record {
         })
     }
 
-    /// Makes a record from stored bytes and the fields that were stored next to them.
+    /// Creates a record from its encoding and its separately stored fields.
     ///
     /// # Errors
-    /// [`RecordError`] when the bytes are not canonical or the fields differ; never panics, whatever the bytes.
+    /// [`RecordError`] when the bytes are not canonical or the fields differ. Never panics on malformed input.
     pub fn from_encoded(
         main: Revision,
         sub: u32,
@@ -154,7 +154,7 @@ impl Record {
         Self::from_stored(parts, encoded, 0)
     }
 
-    /// Like [`Record::from_encoded`], from the numbers in `parts` and from bytes that end with the provenance.
+    /// Like [`Record::from_encoded`], but takes the numeric fields from `parts` and accepts trailing provenance.
     pub(crate) fn from_stored(
         parts: RecordParts<'_>,
         bytes: &[u8],
@@ -193,7 +193,7 @@ impl Record {
         Ok(Self::with_bytes(&parts, bytes, provenance_len))
     }
 
-    /// Makes a record from its [`Record::sub`] and [`Record::encoded`] alone; `None` when the bytes are not a record.
+    /// Rebuilds a record from its [`Record::sub`] and [`Record::encoded`]. Returns `None` if the bytes are malformed.
     pub fn decode(sub: u32, encoded: &[u8]) -> Option<Self> {
         let Fields {
             mod_revision,
@@ -214,7 +214,7 @@ impl Record {
         .ok()
     }
 
-    /// Makes the stub of a record that is `encoded_len` bytes long; for a tombstone the whole record, which has no value.
+    /// Creates a stub for a record of `encoded_len` bytes. A tombstone has no value, so it is returned in full.
     pub(crate) fn without_value(parts: RecordParts<'_>, encoded_len: u32) -> Self {
         if parts.tombstone {
             return Self::from_parts(parts);
@@ -263,7 +263,7 @@ impl Record {
         }
     }
 
-    /// The length of the encoding; for a stub, of the record on disk.
+    /// Returns the encoded length. For a stub, this is the length of the full record on disk.
     pub(crate) fn encoded_len(&self) -> u64 {
         if !self.is_stub() {
             return self.encoded().len() as u64;
@@ -272,7 +272,7 @@ impl Record {
         u32::from_le_bytes(len.expect("a stub has the length in place of the value")).into()
     }
 
-    /// Approximate memory. The allocator rounds up by an eighth on average.
+    /// Estimates memory usage, including an average allocator overhead of one eighth.
     pub(crate) fn memory_bytes(&self) -> u64 {
         (self.inner.slice.len() as u64 + OVERHEAD_BYTES) * 9 / 8
     }
@@ -346,8 +346,8 @@ impl Record {
         &self.inner.slice[..self.inner.slice.len() - self.provenance_len()]
     }
 
-    /// The time and author of its revision. Only the first record of a revision has them, and a tombstone in the index
-    /// loses them when it is evicted: [`View::provenance`](crate::View::provenance) finds them for any revision.
+    /// Returns the time and author of the record's revision. Only a revision's first record stores them, and an evicted
+    /// tombstone loses them. Use [`View::provenance`](crate::View::provenance) to look up any revision.
     pub fn provenance(&self) -> Option<Provenance> {
         Provenance::decode(self.provenance_bytes())
     }
@@ -362,7 +362,7 @@ impl Record {
         &self.inner.slice
     }
 
-    /// The revision that made this version.
+    /// Returns the revision that created this version.
     pub fn mod_revision(&self) -> Revision {
         Revision(self.header().mod_revision)
     }
@@ -400,13 +400,13 @@ impl Record {
         self.header().key_len_and_flags & TOMBSTONE != 0
     }
 
-    /// How many clones of this record exist.
+    /// Returns the record's reference count.
     #[cfg(test)]
     pub(crate) fn holders(&self) -> usize {
         ThinArc::strong_count(&self.inner)
     }
 
-    /// Whether both are the same allocation. Two records at the same position of the same store are, unless one was read from disk.
+    /// Returns true if both share one allocation, as a store's records at the same position do unless read from disk.
     pub fn same(&self, other: &Self) -> bool {
         self.inner.ptr() == other.inner.ptr()
     }
@@ -437,7 +437,7 @@ impl PartialEq for Record {
 
 impl Eq for Record {}
 
-/// A tombstone keeps only the key.
+/// Clears the fields that a tombstone does not store.
 fn bare(parts: RecordParts<'_>) -> RecordParts<'_> {
     RecordParts {
         create_revision: Revision(0),
@@ -487,9 +487,9 @@ fn put_number(tag: u8, number: i64, into: &mut Vec<u8>) {
     }
 }
 
-/// Passes the encoding of `parts` to `finish`, in a buffer that is reused: a new allocation would miss the cache.
+/// Encodes `parts` and passes the result to `finish`. The buffer is reused to avoid CPU cache misses.
 fn with_encoded(parts: &RecordParts<'_>, finish: impl FnOnce(&mut Vec<u8>) -> Record) -> Record {
-    /// A larger buffer is freed after its use.
+    /// Maximum buffer size that is retained for reuse.
     const KEPT_BYTES_MAX: usize = 64 * 1024;
     /// Spare capacity for a typical provenance.
     const SPARE_BYTES: usize = 256;
@@ -609,7 +609,7 @@ mod tests {
         )
     }
 
-    /// These bytes go to clients and to disk unchanged: `mvccpb.KeyValue` of etcd's protocol.
+    /// The encoding is sent to clients and written to disk unchanged, so it must match etcd's `mvccpb.KeyValue`.
     #[test]
     fn golden_bytes() {
         let golden = [

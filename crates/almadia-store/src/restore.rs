@@ -26,32 +26,32 @@ pub struct RestoredState {
     pub revision: Revision,
     /// The compacted revision, 0 for none.
     pub compacted: Revision,
-    /// The small tables, by name.
+    /// The metadata tables, by name.
     pub sections: BTreeMap<String, Bytes>,
-    /// Every record that is needed, in the order of the changes. It may include records that the compacted revision hides.
+    /// All required records in revision order. May also include compacted records.
     pub records: Vec<Record>,
 }
 
 /// An error from restoring a store from invalid contents.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// A record does not come after the one before it.
+    /// A record is out of order.
     #[error("failed to load the store: it is corrupt (the record at revision {}.{} is out of order); replace the member or restore a backup", .0.0, .0.1)]
     OutOfOrder((Revision, u32)),
-    /// A record is newer than the state it belongs to, or the compacted revision is.
+    /// A record's revision or the compacted revision exceeds the store's revision.
     #[error(
         "failed to load the store: it is corrupt (a record has revision {0}, but the store is at {1}); replace the member or restore a backup"
     )]
     Beyond(Revision, Revision),
-    /// A state with a revision below that of an empty store.
+    /// The revision or the compacted revision is below that of an empty store.
     #[error(
         "failed to load the store: it is corrupt (invalid revision {0} or compacted revision {1}); replace the member or restore a backup"
     )]
     NoState(Revision, Revision),
-    /// A record that does not follow from the record before it of the same key.
+    /// A record is inconsistent with the previous record of the same key.
     #[error("failed to load the store: it is corrupt (the record at revision {}.{} is inconsistent with the history of its key); replace the member or restore a backup", .0.0, .0.1)]
     Unconnected((Revision, u32)),
-    /// A small table that cannot be decoded.
+    /// A metadata table cannot be decoded.
     #[error("failed to load the store: {0}")]
     Table(#[from] TableError),
 }
@@ -63,7 +63,7 @@ pub(crate) fn restore(restored: RestoredState) -> Result<View, RestoreError> {
     Ok(restorer.finish())
 }
 
-/// Consecutive records. They are inserted in key order, which finds the nodes of the index in the processor's cache.
+/// A batch of consecutive records. They are inserted in key order for CPU cache locality.
 pub(crate) struct Run {
     records: Vec<Record>,
     by_key: Vec<usize>,
@@ -78,7 +78,7 @@ impl Run {
     }
 }
 
-/// Builds a state run by run. After each run it drops and evicts, so it needs no more memory than the state does afterwards.
+/// Rebuilds a state in batches. It compacts and evicts after each, so it needs no more memory than the final state.
 pub(crate) struct Restorer {
     state: View,
     compaction: Compaction,
@@ -126,7 +126,7 @@ impl Restorer {
         })
     }
 
-    /// Allows eviction. `bytes` is the size of all records; the pager must have their segments before [`Restorer::finish`].
+    /// Enables eviction. `bytes` is the total record size. The pager needs the segments before [`Restorer::finish`].
     pub(crate) fn page(&mut self, pager: Arc<Pager>, bytes: u64) {
         let evict_to = if bytes < pager.paging.recent_bytes() {
             Revision(0)
@@ -206,7 +206,7 @@ pub(crate) fn follows(live: Option<&Record>, record: &Record) -> bool {
     follows_version(live.map(|live| (live.create_revision(), live.version())), record)
 }
 
-/// Whether a record can be the next of a key whose live record has this create revision and version.
+/// Returns true if `record` is a valid successor to a live record with the given create revision and version.
 pub(crate) fn follows_version(live: Option<(Revision, i64)>, record: &Record) -> bool {
     match (live, record.is_tombstone()) {
         (live, true) => live.is_some(),

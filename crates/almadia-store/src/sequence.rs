@@ -9,7 +9,7 @@ use triomphe::Arc;
 const BITS: u32 = 5;
 const FAN_OUT: usize = 1 << BITS;
 
-/// Records at the positions `start..end`. A position never changes, also when records before it are dropped.
+/// Records at positions `start..end`. Positions are stable even when earlier records are dropped.
 #[derive(Clone, Default)]
 pub(crate) struct Sequence {
     root: Option<Node>,
@@ -26,7 +26,7 @@ enum Node {
 }
 
 impl Node {
-    /// An empty node that finds its children by `shift`.
+    /// Creates an empty node for the tree level given by `shift`.
     fn empty(shift: u32) -> Self {
         if shift == 0 {
             return Self::Chunk(Arc::new([const { None }; FAN_OUT]));
@@ -50,7 +50,6 @@ impl Sequence {
         self.end
     }
 
-    /// The number of records.
     pub(crate) fn len(&self) -> u64 {
         self.end - self.start
     }
@@ -77,7 +76,6 @@ impl Sequence {
         }
     }
 
-    /// Appends a record.
     pub(crate) fn push(&mut self, record: Record) {
         let position = self.end;
         self.end += 1;
@@ -106,7 +104,6 @@ impl Sequence {
         }
     }
 
-    /// Removes the first record.
     pub(crate) fn pop_front(&mut self) -> Option<Record> {
         if self.start == self.end {
             return None;
@@ -125,7 +122,7 @@ impl Sequence {
         Some(record)
     }
 
-    /// The records from `from` on (or from the first one), in order.
+    /// Iterates over the records at or after position `from`.
     pub(crate) fn iter_from(&self, from: u64) -> Iter<'_> {
         Iter {
             sequence: self,
@@ -228,7 +225,7 @@ mod tests {
     }
 
     proptest! {
-        /// Appends and drops in any order agree with a deque, clones keep their content, and every way to read gives the same result.
+        /// Random appends and drops match a deque for every read method, and do not affect clones.
         #[test]
         fn sequence_matches_deque(steps in proptest::collection::vec((1usize..2200, 0usize..2200, any::<bool>()), 1..8)) {
             let (mut sequence, mut model) = (Sequence::default(), VecDeque::new());

@@ -1,6 +1,6 @@
 //! Applies commands in log order and publishes views; the only writer of the state.
 //!
-//! It waits for the disk only when a command needs an evicted value. Readers never wait for it.
+//! The store blocks on disk I/O only when a command needs an evicted value. It never blocks readers.
 
 use crate::apply::{self, ResponseMode};
 use crate::cluster;
@@ -19,7 +19,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// The records that one call of [`Store::vacate_slice`] evicts, roughly.
+/// Approximate number of records evicted per call to [`Store::vacate_slice`].
 const VACATE_EFFORT: u64 = 4096;
 
 /// Approximate memory that revoking a lease allocates for each of its keys, until the next checkpoint.
@@ -40,7 +40,7 @@ pub struct Store {
     provenance: Vec<u8>,
 }
 
-/// The parts of an [`Entry`], borrowed.
+/// A borrowed form of [`Entry`].
 #[derive(Clone, Copy)]
 struct EntryRef<'a> {
     command: &'a Command,
@@ -55,7 +55,7 @@ pub struct Views {
     latest: Arc<ArcSwap<View>>,
 }
 
-/// A command needs an evicted value that cannot be read. It was not applied, and no later entry may be.
+/// A command needs an evicted value that cannot be read. It was not applied, and later entries must not be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("failed to read a value from disk that is required to apply a log entry")]
 pub struct Unreadable;
@@ -66,7 +66,7 @@ impl Views {
         self.latest.load_full()
     }
 
-    /// The shared pointer itself, for callers that load from it directly.
+    /// Returns the underlying `ArcSwap`, for callers that load from it directly.
     pub fn place(&self) -> Arc<ArcSwap<View>> {
         self.latest.clone()
     }
@@ -78,7 +78,7 @@ impl Store {
         Self::with_state(View::empty())
     }
 
-    /// Builds the store that `restored` describes, without the versions that the compacted revision hides. Costs one sort.
+    /// Builds the store that `restored` describes, omitting compacted versions. Sorts the records once.
     ///
     /// # Errors
     /// [`RestoreError`] when the records are out of order or inconsistent.
@@ -110,8 +110,8 @@ impl Store {
         self.publish()
     }
 
-    /// Evicts some values, so that the state that will replace this one can be loaded beside it within the budget. Publishes, which frees
-    /// them, and returns true when there is more to do. Readers see no difference.
+    /// Evicts some values to make room in the budget for loading a replacement state, and publishes a view to free
+    /// them. Returns true if more work remains. Read results are unaffected.
     pub fn vacate_slice(&mut self) -> bool {
         let more = self.compaction.evict_all_values(&mut self.state, VACATE_EFFORT);
         self.publish();
@@ -121,7 +121,7 @@ impl Store {
     /// Applies the command of a log entry. The outcome is the same on every member.
     ///
     /// # Panics
-    /// When `index` is not above the last applied one: an entry is applied once. Also where [`Store::try_apply`] returns an error.
+    /// Panics if `index` is not above the last applied index, or if [`Store::try_apply`] would return an error.
     pub fn apply(&mut self, index: LogIndex, term: Term, command: &Command) -> Outcome {
         self.try_apply(index, term, command, true)
             .expect("evicted values can be read")
@@ -139,8 +139,9 @@ impl Store {
             .is_ok()
     }
 
-    /// [`Store::apply`] if `is_awaited`, else [`Store::apply_unheard`], for a store with [`PagingBudget`](crate::PagingBudget). Pass the answer to
-    /// [`View::load_answer`] before using its records. Before it revokes a very large lease, it publishes the earlier entries.
+    /// A fallible [`Store::apply`] (or [`Store::apply_unheard`], unless `is_awaited`) for a store with a
+    /// [`PagingBudget`](crate::PagingBudget). Pass the response to [`View::load_answer`] before using its records.
+    /// Publishes earlier entries before revoking a very large lease.
     ///
     /// # Errors
     /// [`Unreadable`]: nothing has changed, and the call may be repeated after a repair.
@@ -163,18 +164,18 @@ impl Store {
     /// Like [`Store::apply`], for a whole entry.
     ///
     /// # Panics
-    /// As [`Store::apply`].
+    /// See [`Store::apply`].
     pub fn apply_entry(&mut self, index: LogIndex, term: Term, entry: &Entry) -> Outcome {
         self.try_apply_entry(index, term, entry, true)
             .expect("evicted values can be read")
     }
 
     /// Like [`Store::try_apply`], for a whole entry. Its time and author are kept from [`ClusterVersion::HISTORY`] on.
-    /// A control command answers [`CommandResponse::LeaseCheckpoint`](crate::CommandResponse), or [`Refusal::EmptyOperation`] if the
-    /// cluster version is too low for it.
+    /// A control command returns [`CommandResponse::LeaseCheckpoint`](crate::CommandResponse), or
+    /// [`Refusal::EmptyOperation`] if the cluster version is too low for it.
     ///
     /// # Errors
-    /// As [`Store::try_apply`].
+    /// See [`Store::try_apply`].
     pub fn try_apply_entry(
         &mut self,
         index: LogIndex,
@@ -191,7 +192,7 @@ impl Store {
         self.apply_parts(index, term, entry, is_awaited)
     }
 
-    /// An upper estimate of the work of applying `command` next, in visited keys. A read from disk counts as hundreds.
+    /// Returns an upper bound on the cost of applying `command` next, in visited keys. A disk read counts as hundreds.
     pub fn cost(&self, command: &Command, is_awaited: bool) -> u64 {
         crate::cost::of(&self.state, command, is_awaited)
     }
@@ -251,7 +252,7 @@ impl Store {
         Ok(Outcome { revision, result })
     }
 
-    /// Advances the log time, and encodes the provenance of the entry. Repeating it for the same entry changes nothing.
+    /// Advances the log time and encodes the entry's provenance. Idempotent for the same entry.
     fn stamp(&mut self, entry: EntryRef<'_>) {
         let time_ms = if self.state.cluster.has_history() {
             self.state.cluster.advance(entry.time_ms)
@@ -277,7 +278,7 @@ impl Store {
     /// Marks a log entry that contains no store command as applied.
     ///
     /// # Panics
-    /// When `index` is not above the last applied one.
+    /// Panics if `index` is not above the last applied one.
     pub fn note_applied(&mut self, index: LogIndex, term: Term) {
         let (last, _) = self.state.applied;
         assert!(
@@ -290,17 +291,17 @@ impl Store {
     /// Stores the membership from a log entry.
     ///
     /// # Panics
-    /// When `index` is not above the last applied one.
+    /// Panics if `index` is not above the last applied one.
     pub fn set_membership(&mut self, index: LogIndex, term: Term, membership: Bytes) {
         self.change_membership(index, term, membership, &[]);
     }
 
-    /// Like [`Store::set_membership`], and journals the changes. They get the time and author of the last
-    /// announcement, if that is of the same term and no membership entry has used it. The descriptions are replicated
-    /// state, so they must follow from the log alone.
+    /// Like [`Store::set_membership`], and journals the changes. Their time and author come from the last announcement,
+    /// if it is unused and from the same term. The descriptions are replicated state, so they must be derived only from
+    /// the log.
     ///
     /// # Panics
-    /// When `index` is not above the last applied one.
+    /// Panics if `index` is not above the last applied one.
     pub fn change_membership(
         &mut self,
         index: LogIndex,
@@ -366,8 +367,8 @@ impl Store {
         self.state.revision
     }
 
-    /// Drops compacted versions and evicts records, with about the work that `revisions_max` puts cause.
-    /// Returns true when there is more to do. Readers see no difference, so it may be called at any time.
+    /// Drops compacted versions and evicts records, doing roughly the cleanup that `revisions_max` puts require.
+    /// Returns true if more work remains. Read results are unaffected, so it may be called at any time.
     pub fn compact_slice(&mut self, revisions_max: usize) -> bool {
         self.compaction.slice(&mut self.state, revisions_max)
     }

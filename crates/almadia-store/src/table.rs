@@ -1,16 +1,16 @@
-//! Saves the small tables next to the keys, each as one section of a manifest.
+//! Stores each metadata table as one section of the manifest.
 //!
-//! A view contains every table whole. The checksum of the manifest covers them like the rest of the state.
+//! A view contains every table in full. The manifest checksum covers them like the rest of the state.
 
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// A table that a manifest stores whole.
+/// A metadata table that is stored in full in each manifest.
 pub(crate) trait Table: Default {
     /// The section's name. Never changed once released.
     const SECTION: &'static str;
 
-    /// Encodes the table; empty for an empty table.
+    /// Encodes the table. An empty table encodes to zero bytes.
     fn encode(&self) -> Bytes;
 
     /// Decodes the table. Never panics on any input.
@@ -34,7 +34,7 @@ impl TableError {
     }
 }
 
-/// Adds a table to the sections of a manifest; an empty one is left out.
+/// Adds a table to a manifest's sections, unless it is empty.
 pub(crate) fn save<T: Table>(table: &T, sections: &mut BTreeMap<String, Bytes>) {
     let bytes = table.encode();
     if !bytes.is_empty() {
@@ -42,7 +42,7 @@ pub(crate) fn save<T: Table>(table: &T, sections: &mut BTreeMap<String, Bytes>) 
     }
 }
 
-/// Reads a table from the sections; an absent one is empty.
+/// Decodes a table from its section. A missing section yields an empty table.
 pub(crate) fn load<T: Table>(sections: &BTreeMap<String, Bytes>) -> Result<T, TableError> {
     match sections.get(T::SECTION) {
         Some(bytes) => T::decode(bytes.clone()),

@@ -1,6 +1,6 @@
-//! Finds the time and author of a revision, and the revision at a time.
+//! Looks up a revision's time and author, and maps timestamps to revisions.
 //!
-//! Times never decrease with the revision, so a binary search over the history needs no index of its own.
+//! Timestamps are monotonic, so a binary search over the history suffices and no separate index is needed.
 
 use crate::outcome::Refusal;
 use crate::provenance::{self, Provenance};
@@ -10,7 +10,7 @@ use almadia_command::Revision;
 impl View {
     /// The time and author of a revision. They are unknown if it is older than
     /// [`ClusterVersion::HISTORY`](almadia_command::ClusterVersion), if its first record has been compacted, or if that
-    /// record cannot be read. May wait for the disk.
+    /// record cannot be read. May block on disk I/O.
     pub fn provenance(&self, revision: Revision) -> Provenance {
         let first = (self.may_have_provenance(revision)).then(|| self.records_at([(revision, 0)]).next());
         first
@@ -19,7 +19,7 @@ impl View {
             .unwrap_or_default()
     }
 
-    /// The earliest time that [`View::revision_at`] can look up; `None` if no time is known. May wait for the disk.
+    /// The earliest time that [`View::revision_at`] can look up; `None` if no time is known. May block on disk I/O.
     ///
     /// # Errors
     /// [`Refusal::Corrupt`] when an evicted record cannot be read.
@@ -35,8 +35,8 @@ impl View {
         Ok((time_ms > 0).then_some(time_ms))
     }
 
-    /// The last revision that is known to have been made at or before a time; `None` before
-    /// [`View::earliest_time_ms`]. May wait for the disk.
+    /// Returns the last revision known to have been created at or before `time_ms`, or `None` if that precedes
+    /// [`View::earliest_time_ms`]. May block on disk I/O.
     ///
     /// # Errors
     /// [`Refusal::Corrupt`] when an evicted record cannot be read.
@@ -66,7 +66,7 @@ impl View {
         (self.cluster.history_start()).is_some_and(|(start, _)| revision > start)
     }
 
-    /// The first revision from `from` on that has a time, with that time. An import or a restore may have skipped
+    /// Returns the first timestamped revision at or after `from`, and its time. Imports and restores may skip
     /// revisions.
     fn first_dated(&self, from: Revision) -> Result<Option<(Revision, u64)>, Refusal> {
         for record in self.changes_from((from, 0)) {

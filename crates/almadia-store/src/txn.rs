@@ -1,7 +1,7 @@
 //! Executes transactions: evaluates compares, checks the chosen branches, runs the operations.
 //!
-//! All compares, also those of nested transactions, are evaluated on the state before the transaction. Everything that can be rejected in
-//! the chosen branches is rejected before the first write. An `Executor` does the puts and deletes.
+//! All compares, including those of nested transactions, are evaluated on the state before the transaction. The chosen
+//! branches are validated before the first write. An `Executor` performs the puts and deletes.
 
 use crate::bounds::Bounds;
 use crate::outcome::{CommandResponse, OpResult, RangeResult, Refusal, TxnResult};
@@ -15,7 +15,7 @@ use almadia_command::{
 };
 use std::cmp::Ordering;
 
-/// How deeply transactions may be nested. etcd's rule on the length of lists allows 128; the decoder of requests allows about 50.
+/// Maximum transaction nesting depth. etcd's operation limit allows 128, and the request decoder allows about 50.
 pub const NESTING_MAX: usize = 128;
 
 /// Returns true if no branch writes at any depth, in which case [`View::read_txn`] can bypass the log.
@@ -37,7 +37,7 @@ pub(crate) trait Executor {
     fn delete(&mut self, delete: &DeleteRange) -> Result<CommandResponse, Refusal>;
 }
 
-/// For each transaction on the path, depth first: whether its compares succeeded.
+/// The compare result of each executed transaction, in depth-first order.
 #[derive(Debug, Default)]
 pub(crate) struct Path {
     taken: Vec<bool>,
@@ -154,7 +154,7 @@ pub(crate) fn check_lease(view: &View, put: &Put) -> Result<(), Refusal> {
     }
 }
 
-/// The lease is checked before the key.
+/// Validates a put in a transaction, checking the lease before the key.
 fn check_put_in_txn(view: &View, put: &Put) -> Result<(), Refusal> {
     if !planted(Bug::TxnIgnoresLease) {
         check_lease(view, put)?;
@@ -165,8 +165,8 @@ fn check_put_in_txn(view: &View, put: &Put) -> Result<(), Refusal> {
 /// Executes the chosen branches.
 ///
 /// # Errors
-/// Only errors that [`decide`] cannot find: an executor that does not write, an unreadable value, or a put that keeps the value of a key which the transaction
-/// itself has deleted. The executor has then done a part of the operations.
+/// Only errors that [`decide`] cannot find: a write on a read-only executor, an unreadable value, or a put that keeps
+/// the value of a key which the transaction itself has deleted. Some operations may already have been executed.
 pub(crate) fn execute(txn: &Txn, path: &Path, executor: &mut impl Executor) -> Result<TxnResult, Refusal> {
     execute_next(txn, &mut path.taken.iter().copied(), executor)
 }
@@ -194,7 +194,7 @@ fn execute_next(
     Ok(TxnResult { succeeded, responses })
 }
 
-/// Executes a transaction that only reads.
+/// Executes a read-only transaction.
 pub(crate) fn read(view: &View, txn: &Txn) -> Result<TxnResult, Refusal> {
     let path = decide(view, txn)?;
     execute(txn, &path, &mut Reader { view })
@@ -223,7 +223,7 @@ impl Executor for Reader<'_> {
     }
 }
 
-/// Whether a compare succeeds: for every key of its range, or for a missing key when the range is empty.
+/// Evaluates a compare, which must hold for every key in its range. An empty range is treated as a missing key.
 fn holds(view: &View, compare: &Compare) -> Result<bool, Refusal> {
     let bounds = Bounds::new(&compare.key, &compare.range_end);
     let mut records = view.index.seen(bounds, None).peekable();

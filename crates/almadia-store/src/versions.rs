@@ -9,7 +9,7 @@ use almadia_command::Revision;
 use std::borrow::Cow;
 
 impl View {
-    /// The versions of a key, newest first, including tombstones; with `below` only those of earlier revisions.
+    /// Iterates over a key's versions and tombstones, newest first. `below` is an exclusive revision limit.
     ///
     /// At or below the compacted revision there is at most one: the version that a read there sees. Each step costs a search in the key's
     /// own history, independent of the size of the database.
@@ -77,7 +77,7 @@ mod tests {
             }));
         }
 
-        /// Each version as its revision and value, or `-` for a deletion.
+        /// Asserts the key's history. Each version is written as its revision and value, or `-` for a deletion.
         #[track_caller]
         fn check(&mut self, below: Option<i64>, expected: &[&str]) {
             let view = self.store.publish();
@@ -161,7 +161,7 @@ mod tests {
         script.check(Some(3), &["2 a"]);
     }
 
-    /// Long histories are stored in another way than short ones.
+    /// Long histories use a different representation from short ones.
     #[test]
     fn history_lists_versions_of_frequently_written_key() {
         let mut script = Script::new();

@@ -1,4 +1,4 @@
-//! Provides the store at one revision, read-only.
+//! Provides a read-only view of the store at one revision.
 
 use crate::alarm::AlarmTable;
 use crate::auth::AuthTable;
@@ -28,8 +28,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// The store as it was when it was published. Immutable: a reader sees one state as long as it holds the view. A view that is held for long
-/// keeps everything in memory that has been dropped since.
+/// An immutable view of the store at the time of publication. A long-lived view keeps in memory all data that the store
+/// has dropped since.
 #[derive(Clone)]
 pub struct View {
     pub(crate) applied: (LogIndex, Term),
@@ -45,10 +45,10 @@ pub struct View {
     /// The revision log has every record after this revision. The others are compacted, or in the segments of `paged`.
     pub(crate) released: Revision,
     pub(crate) swept: SweptRevisions,
-    /// Encoded bytes of the versions that the index has dropped since the state was loaded, and the newest of them.
+    /// Encoded size of the versions dropped from the index since loading, and the newest dropped version.
     pub(crate) dropped_bytes: u64,
     pub(crate) last_dropped: Position,
-    /// `None` in a store that evicts nothing.
+    /// Access to evicted records, or `None` if eviction is disabled.
     pub(crate) paged: Option<EvictedRecords>,
     pub(crate) pinned: Pinned,
     pub(crate) sizes: Sizes,
@@ -61,7 +61,7 @@ pub struct View {
     pub(crate) cluster: ClusterTable,
     pub(crate) journal: Journal,
     pub(crate) hash: HistoryHash,
-    /// The state at the last compaction that this store itself has applied.
+    /// The state captured at the last locally applied compaction.
     pub(crate) sealed: Option<Arc<Sealed>>,
     /// Shared by the store and all its views. See [`View::note_checkpointed`].
     pub(crate) checkpointed: Arc<AtomicI64>,
@@ -73,11 +73,11 @@ pub struct View {
 /// The amount of data in the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// Keys that exist now.
+    /// Number of live keys.
     pub keys: u64,
-    /// Versions and tombstones of all keys that compaction has not dropped.
+    /// Number of versions and tombstones that compaction has not dropped.
     pub revisions: u64,
-    /// Encoded bytes of the keys that exist now.
+    /// Encoded size of the current versions of all live keys.
     pub live_bytes: u64,
     /// Encoded bytes of all versions and tombstones.
     pub bytes: u64,
@@ -127,7 +127,7 @@ impl View {
         self.compacted
     }
 
-    /// The last log entry that is in this view.
+    /// Returns the last log entry included in this view.
     pub fn applied(&self) -> (LogIndex, Term) {
         self.applied
     }
@@ -152,7 +152,7 @@ impl View {
         &self.alarms
     }
 
-    /// Whether a downgrade is prepared.
+    /// Returns the downgrade state.
     pub fn downgrade(&self) -> &Downgrade {
         &self.downgrade
     }
@@ -176,19 +176,19 @@ impl View {
         Ok(hash)
     }
 
-    /// The state at the last compaction, to compare members; `None` when this store has applied none since it was restored.
+    /// Returns the state captured at the last compaction for corruption checks, or `None` if none ran since loading.
     pub fn sealed(&self) -> Option<&Arc<Sealed>> {
         self.sealed.as_ref()
     }
 
-    /// The small tables, as a manifest stores them.
+    /// Encodes the metadata tables as manifest sections.
     pub fn sections(&self) -> BTreeMap<String, Bytes> {
         let mut sections = self.sections_without_journal();
         table::save(&self.journal, &mut sections);
         sections
     }
 
-    /// Like [`View::sections`], but without the one that takes long to encode: for comparing states often.
+    /// Like [`View::sections`], but omits the journal, which is slow to encode. Intended for frequent comparisons.
     pub fn sections_without_journal(&self) -> BTreeMap<String, Bytes> {
         let mut sections = BTreeMap::new();
         table::save(&self.leases, &mut sections);
@@ -202,7 +202,7 @@ impl View {
         sections
     }
 
-    /// The amount of data, updated with each change.
+    /// Returns the size statistics, which are maintained incrementally.
     pub fn sizes(&self) -> Sizes {
         Sizes {
             keys: self.index.total().live,
@@ -235,10 +235,10 @@ impl View {
         Ok(answer)
     }
 
-    /// Executes a transaction that only reads.
+    /// Executes a read-only transaction.
     ///
     /// # Errors
-    /// As [`View::range`], for the chosen branch; [`Refusal::NotReadOnly`] when that branch writes.
+    /// See [`View::range`], for the chosen branch; [`Refusal::NotReadOnly`] when that branch writes.
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnResult, Refusal> {
         let mut answer = txn::read(self, txn)?;
         self.load_txn(&mut answer)?;
@@ -261,7 +261,7 @@ impl View {
         read::evicted_bytes(self, range, bytes_max).unwrap_or(0)
     }
 
-    /// How many keys are in a range, including deleted ones that an old revision may still have. Does not visit the keys.
+    /// Counts the keys in a range without visiting them, including deleted keys that old revisions may still contain.
     pub fn keys_ever(&self, key: &[u8], range_end: &[u8]) -> u64 {
         self.index.span(Bounds::new(key, range_end)).inside.entries
     }
@@ -271,7 +271,7 @@ impl View {
         self.index.get(key)?.at(None)
     }
 
-    /// Adds a version to index, sizes and leases. Returns it, with the version that it supersedes if the key existed.
+    /// Inserts a version and updates sizes and leases. Returns it with the previous version, if the key existed.
     pub(crate) fn insert(
         &mut self,
         key: &[u8],
@@ -283,7 +283,7 @@ impl View {
         (done.record, previous)
     }
 
-    /// Updates quotas, sizes and leases for a version that enters the index. `previous` is the live one before it.
+    /// Updates quotas, sizes and leases for a new version. `previous` is the live version that it replaces.
     pub(crate) fn account(&mut self, record: &Record, previous: Option<&Record>, change: &UsageChange) {
         self.quotas.account(record.key(), change);
         self.sizes.revisions += 1;
@@ -304,7 +304,7 @@ impl View {
         self.revlog.push(record);
     }
 
-    /// The records after `revision` that the revision log has. Those that no checkpoint holds are always among them.
+    /// Iterates over the revision log after `revision`. The log always contains all records not yet checkpointed.
     pub(crate) fn recent_after(&self, revision: Revision) -> impl Iterator<Item = &Record> {
         let start = self
             .revlog
@@ -312,7 +312,7 @@ impl View {
         self.revlog.iter_from(start)
     }
 
-    /// Whether [`View::recent_after`], called with the revision before this one, returns every record.
+    /// Returns true if the revision log contains every record at or after `revision`.
     pub(crate) fn holds_from(&self, revision: Revision) -> bool {
         revision > self.released
     }
@@ -326,8 +326,8 @@ impl View {
 
     /// Whether a read at the compacted revision or later can still see `record`.
     ///
-    /// For the code that rewrites segments: a tombstone at or below the compacted revision is not live. Yet it must stay on disk as long as
-    /// an older segment may hold an older version of its key; otherwise a restart would bring that version back.
+    /// A tombstone at or below the compacted revision is not live. A segment rewrite must still keep it while an older
+    /// segment may contain a version of its key, or a restart would resurrect that version.
     pub fn is_live(&self, record: &Record) -> bool {
         let (main, sub) = record.position();
         if record.is_tombstone() && main <= self.compacted {
@@ -341,13 +341,13 @@ impl View {
         seen.is_some_and(|seen| seen.position() == record.position())
     }
 
-    /// Whether so many records wait for their eviction that a checkpoint is due.
+    /// Returns true if enough records are awaiting eviction to require a checkpoint.
     pub fn needs_checkpoint(&self) -> bool {
         compaction::needs_checkpoint(self)
     }
 
-    /// Whether [`crate::Store::compact_slice`] has anything to drop now: what [`View::compaction_pending`] reports, or records that waited
-    /// for a checkpoint which exists now.
+    /// Returns true if [`crate::Store::compact_slice`] has work to do: either [`View::compaction_pending`] is true, or
+    /// a new checkpoint allows records to be released.
     pub fn has_leftovers(&self) -> bool {
         compaction::has_leftovers(self)
     }

@@ -1,7 +1,7 @@
-//! Measures for how long outdated views are held.
+//! Measures how long outdated views are held.
 //!
 //! An outdated view keeps deleted data in memory and replaced files on disk. The views between two samples share one
-//! reference count, so readers pay nothing for the measurement. The store has no clock: the caller passes the time.
+//! reference count, so readers incur no overhead. The store has no clock: the caller passes the time.
 
 use crate::view::View;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +13,7 @@ use std::time::Duration;
 pub(crate) struct Generation(Arc<AtomicBool>);
 
 impl Generation {
-    /// Must be called before a view is published.
+    /// Starts a new generation if this one has been sampled. Must be called before publishing a view.
     pub(crate) fn advance(&mut self) {
         if self.0.load(Ordering::Relaxed) {
             *self = Self::default();
@@ -29,7 +29,7 @@ pub struct ViewAges {
 }
 
 impl ViewAges {
-    /// Takes the newest view and a monotonic time. Returns for how long the oldest view in use has been outdated.
+    /// Samples the newest view at monotonic time `now`. Returns how long the oldest view in use has been outdated.
     pub fn sample(&mut self, newest: &View, now: Duration) -> Duration {
         newest.generation.0.store(true, Ordering::Relaxed);
         let current = Arc::downgrade(&newest.generation.0);

@@ -88,7 +88,7 @@ impl TestCluster {
         self.limits.lock().unwrap().insert(id, limits);
     }
 
-    /// Makes a member hold the cluster version back, at its next start only.
+    /// Caps the cluster version that a member supports, for its next start only.
     pub fn hold_version(&self, id: MemberId) {
         self.versions_max
             .lock()
@@ -96,7 +96,7 @@ impl TestCluster {
             .insert(id, ClusterVersion::INITIAL);
     }
 
-    /// Gives a member a wall clock, from its next start on.
+    /// Sets a member's wall clock, effective from its next start.
     pub fn set_wall_clock(&self, id: MemberId, clock: WallClock) {
         self.wall_clocks.lock().unwrap().insert(id, clock);
     }
@@ -122,12 +122,12 @@ impl TestCluster {
         &self.disks[&id]
     }
 
-    /// Gives a stopped member another disk.
+    /// Replaces a stopped member's disk.
     pub fn replace_disk(&mut self, id: MemberId, disk: MemDisk) {
         self.disks.insert(id, disk);
     }
 
-    /// All members' ids.
+    /// Returns the IDs of all members.
     pub fn ids(&self) -> Vec<MemberId> {
         self.disks.keys().copied().collect()
     }
@@ -139,7 +139,7 @@ impl TestCluster {
         }
     }
 
-    /// Starts a member on whatever its disk holds.
+    /// Starts a member from its current disk contents.
     pub async fn start(&self, id: MemberId) -> Member {
         self.start_with(id, TestStorage::default()).await
     }
@@ -206,13 +206,13 @@ impl TestCluster {
         node.unwrap().shutdown().await.unwrap();
     }
 
-    /// Crashes a member's whole machine: it does not even refuse connections.
+    /// Simulates a host failure: the member crashes, and connection attempts hang instead of being refused.
     pub async fn vanish(&self, id: MemberId) {
         self.network.links().vanished.insert(id);
         self.crash(id).await;
     }
 
-    /// Isolates a member so that a dial to it hangs, as to a paused process, or ends that.
+    /// Sets whether a member is isolated so that connection attempts hang, as if its process were paused.
     pub fn silence(&self, id: MemberId, is_silent: bool) {
         self.isolate(id, is_silent);
         let vanished = &mut self.network.links().vanished;
@@ -223,7 +223,7 @@ impl TestCluster {
         }
     }
 
-    /// Sets the round trip between members; call it before they start.
+    /// Sets the round-trip time between members. Call it before starting them.
     pub fn set_round_trip(&self, round_trip: Duration) {
         self.network.links().round_trip = round_trip;
     }
@@ -238,7 +238,7 @@ impl TestCluster {
         self.network.links().bytes_per_ms = Some(bytes_per_ms);
     }
 
-    /// Cuts or heals both directions between a member and all others.
+    /// Partitions a member from all others in both directions, or heals the partition.
     pub fn isolate(&self, id: MemberId, cut: bool) {
         {
             let mut members = self.members.lock().unwrap();
@@ -255,7 +255,7 @@ impl TestCluster {
         }
     }
 
-    /// Cuts or heals both directions between two members.
+    /// Partitions two members from each other in both directions, or heals the partition.
     pub fn part(&self, one: MemberId, other: MemberId, cut: bool) {
         {
             let mut members = self.members.lock().unwrap();
@@ -307,7 +307,7 @@ impl TestCluster {
     }
 }
 
-/// The members that are up, and the links that are cut.
+/// The running members and the active network partitions.
 #[derive(Default)]
 struct Members {
     up: BTreeMap<MemberId, Node>,

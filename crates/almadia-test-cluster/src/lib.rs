@@ -1,7 +1,7 @@
-//! Runs members for tests on in-memory disks, connected by pipes that can be cut.
+//! Runs test clusters on in-memory disks and an in-memory network that can be partitioned.
 //!
-//! Everything runs on one thread with tokio's paused clock, so a test's seconds take no time and a busy machine changes
-//! nothing. The log's writer and the keeper are tasks here, not threads.
+//! Everything runs on one thread with tokio's paused clock, so timers fire instantly and results do not depend on
+//! machine load. The WAL writer and the storage worker run as tasks instead of threads.
 //!
 //! [`TestCluster`] starts members that already have IDs, and [`Pods`] lets them bootstrap; both use the same network and storage.
 //! The simulator has its own network and storage, because each recorded seed depends on their order of tasks and random draws.
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// The deployment of all members.
+/// The group ID shared by all test members.
 pub const GROUP: GroupId = GroupId([7; 16]);
 
 /// Returns a deterministic sequence of decreasing numbers, the harder case for comparing tickets across restarts.
@@ -69,7 +69,7 @@ pub fn delete(key: &str) -> Command {
     .into()
 }
 
-/// A linearizable get through one member.
+/// Performs a linearizable read of one key through `member`.
 pub async fn get(member: &Member, key: &str) -> Option<Vec<u8>> {
     member.read_barrier().await.expect("a read is confirmed");
     let range = Range {

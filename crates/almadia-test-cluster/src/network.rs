@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// Timeout of a dial to a host that is down.
 const DIAL_MAX: Duration = Duration::from_secs(5);
 
-/// A frame that went from one member to another.
+/// A record of one frame sent between members.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct RecordedFrame {
@@ -45,7 +45,7 @@ pub struct Network(Arc<Mutex<Links>>);
 #[derive(Default)]
 pub struct Links {
     pumps: Vec<(ProcessId, ProcessId, JoinHandle<()>)>,
-    /// The frames that went over the pipes, when a test records them.
+    /// The frames sent so far, if recording is enabled.
     pub recorded: Option<Vec<RecordedFrame>>,
     /// The extra delay of each frame on one lane.
     pub slow: Option<(Lane, Duration)>,

@@ -1,7 +1,7 @@
 //! Runs a set of pods in one process.
 //!
-//! Each has a name, a volume and an address, and is started, killed, wiped, cut off and started twice as Kubernetes may do it.
-//! Bootstrap, admission and consensus are the product's own; only sockets, disks and time are not.
+//! Each pod has a name, a volume and an address. As in Kubernetes, it can be started, killed, wiped, partitioned or run
+//! twice. Bootstrap, admission and consensus use production code; only sockets, disks and time are simulated.
 
 use crate::network::{Network, ProcessId, Route};
 use crate::{GROUP, TestStorage, put, random};
@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 /// The timeout of every wait, in simulated time.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The pod with the number `REPLICA + n` is read replica `n`.
+/// Ordinal offset for read replicas: pod `REPLICA + n` is replica `n`.
 pub const REPLICA: u32 = 100;
 
 #[derive(Default)]
@@ -115,7 +115,7 @@ impl Pods {
         self.target_size.send_replace(Some(size));
     }
 
-    /// Sets the target size of the read replicas, which is 2 at first.
+    /// Sets the target number of read replicas. The default is 2.
     pub fn set_replica_count(&self, count: u32) {
         self.replica_count.send_replace(Some(count));
     }

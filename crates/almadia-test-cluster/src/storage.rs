@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// The time that each sync of a log takes. A change also applies to the sync in progress. Clones share it.
+/// The simulated WAL sync latency, shared between clones. A change also affects the sync in progress.
 #[derive(Clone, Default)]
 pub struct SyncTime(Arc<AtomicU64>);
 
@@ -100,7 +100,7 @@ impl StorageDriver for TestStorage {
     }
 }
 
-/// Writes and syncs a group whenever there is something to write.
+/// Runs the WAL group commit loop, writing and syncing whenever data is pending.
 async fn drive(mut writer: Writer, sync_time: SyncTime, is_closed: Arc<AtomicBool>) {
     loop {
         let is_idle = !writer.step_write().expect("the disk of this world does not fail");

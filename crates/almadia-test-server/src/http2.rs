@@ -1,4 +1,4 @@
-//! Sends HTTP/2 frames by hand, to do what no client library allows.
+//! Sends raw HTTP/2 frames, to test behavior that client libraries do not allow.
 
 use bytes::Bytes;
 use prost::Message;
@@ -43,7 +43,7 @@ fn spell(block: &mut Vec<u8>, text: &[u8]) {
     block.extend(text);
 }
 
-/// Returns the header block of a POST without compression: names by number where HTTP/2 has one, all others in full.
+/// Encodes an uncompressed POST header block, using HPACK static table names where possible and literals otherwise.
 pub fn post_block(path: &str, authority: &[u8]) -> Vec<u8> {
     // :method POST, :scheme http, then :path and :authority.
     let mut block = vec![0x83, 0x86, 0x04];
@@ -199,7 +199,7 @@ impl Wire {
         }
     }
 
-    /// Returns when the server has closed the connection.
+    /// Waits until the server closes the connection.
     pub async fn hear_end(&mut self) {
         while self.hear().await.is_some() {}
     }

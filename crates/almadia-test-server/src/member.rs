@@ -26,7 +26,7 @@ pub struct FakeMember {
     /// The client address, as `host:port`.
     pub address: String,
     server_runtime: Option<Runtime>,
-    /// Delivers watch events, also after one of the cluster's members has stopped.
+    /// The runtime that delivers watch events. It keeps running when an individual member stops.
     backend_runtime: Arc<Runtime>,
     /// The store that the members of the cluster share.
     pub backend: Arc<FakeBackend>,
@@ -130,7 +130,7 @@ impl FakeMember {
         self.state.lock().unwrap().break_after = Some(events);
     }
 
-    /// Supports RangeStream, as etcd 3.7 does.
+    /// Enables RangeStream support, as in etcd 3.7.
     pub fn stream_ranges(&self) {
         self.state.lock().unwrap().streams_ranges = true;
     }

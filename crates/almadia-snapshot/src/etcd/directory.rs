@@ -1,7 +1,7 @@
 //! Decides whether a member can start from etcd's data directory, and reads its membership.
 //!
-//! Only the database is imported; entries of the WAL are never applied. So the database must have everything that its cluster
-//! acknowledged, which is certain after a restore and after the clean stop of a cluster's only member.
+//! Only the database is imported; entries of the WAL are never applied. The database must therefore contain every
+//! acknowledged write, which is guaranteed after a restore or a clean shutdown of a single-member cluster.
 
 #[cfg(test)]
 mod tests;
@@ -21,11 +21,11 @@ use wal::WalTail;
 const MEMBERS: &str = "members";
 const CONSISTENT_INDEX: &[u8] = b"consistent_index";
 
-/// The cluster that a data directory of etcd belongs to.
+/// The cluster membership recorded in an etcd data directory.
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EtcdMembership {
-    /// etcd's cluster id. After a restore it follows from the token and the peer URLs, not from the data.
+    /// etcd's cluster ID. After a restore, it is derived from the cluster token and peer URLs, not from the data.
     pub cluster_id: u64,
     /// The member that owns the directory; one of `members`.
     pub own: InitialMember,
@@ -33,7 +33,7 @@ pub struct EtcdMembership {
     pub members: Vec<InitialMember>,
 }
 
-/// Why a member cannot start from a data directory of etcd.
+/// An error that prevents a member from starting from an etcd data directory.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DirectoryError {
@@ -62,12 +62,12 @@ pub enum DirectoryError {
          Start etcd on this directory and stop it with SIGTERM, or migrate the data with \"almadia migrate\""
     )]
     UnappliedEntries {
-        /// The last entry with a request.
+        /// Index of the last WAL entry that contains a request.
         logged: u64,
-        /// The last entry in the database.
+        /// Index of the last entry applied to the database.
         applied: u64,
     },
-    /// The database is not the one that the WAL was written for.
+    /// The database does not match the WAL.
     #[error(
         "etcd's database does not match its WAL. To use the database alone, run \"almadia snapshot restore \
          member/snap/db --skip-hash-check\" with a new --data-dir"
@@ -94,7 +94,7 @@ impl EtcdMembership {
     /// Checks etcd's database against the newest file of its WAL, which is the last in name order.
     ///
     /// # Errors
-    /// [`DirectoryError`]; never panics, whatever the bytes.
+    /// Returns a [`DirectoryError`] if the directory cannot be imported. Never panics on malformed input.
     pub fn read(database: impl Read + Seek, wal_name: &str, wal: impl Read) -> Result<Self, DirectoryError> {
         let tail = WalTail::read(wal_name, wal).map_err(DirectoryError::Wal)?;
         let mut reader = Reader::open(database)?;
@@ -137,7 +137,7 @@ fn check_used(tail: &WalTail, applied: u64, member_count: usize) -> Result<(), D
     Ok(())
 }
 
-/// A restore logs one entry for each member, then a snapshot at the last of them, and finally sets the database to that index.
+/// Checks that a restore completed. It logs one entry per member and a snapshot, then sets the applied index.
 fn check_restored(tail: &WalTail, applied: u64) -> Result<(), DirectoryError> {
     let count = tail.first_members.len() as u64;
     let is_complete = count > 0 && [tail.last_index, tail.snapshot_index, applied] == [count; 3];

@@ -41,22 +41,22 @@ const QUOTAS: &[u8] = b"almadiaQuotas";
 /// The upper half of the member id in a [`cut_over_alarm`].
 const CUT_OVER_MARK: u64 = 0xa13a_d1a0;
 
-/// Why a file cannot be read as a snapshot of etcd.
+/// An error from reading an etcd snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The file ends before its last page.
     #[error("the etcd snapshot is truncated; save or copy it again")]
     Cut,
-    /// Pages or entries contradict each other.
+    /// Pages or entries are inconsistent.
     #[error("the etcd snapshot is damaged: {0}")]
     Damaged(String),
     /// The file is a bbolt database of another program.
     #[error("the file is a bbolt database but not an etcd snapshot: it has no bucket \"{0}\"")]
     NotEtcd(&'static str),
-    /// A version of the format that this release does not know.
+    /// The format version is not supported by this release.
     #[error("unsupported {0}; this release reads snapshots from etcd 3.4 to 3.7")]
     Unsupported(String),
-    /// The disk failed.
+    /// An I/O error occurred.
     #[error("failed to read the etcd snapshot: {0}")]
     Io(io::Error),
 }
@@ -77,7 +77,7 @@ pub fn is_bbolt(beginning: &[u8]) -> bool {
         .is_some_and(|meta| meta.starts_with(&bbolt::MAGIC.to_le_bytes()))
 }
 
-/// The alarm with which an importer stops the writes to its source. NOSPACE would let deletes pass, and leases expire.
+/// Returns the alarm that blocks writes to an import's source. NOSPACE would still allow deletes and lease expiry.
 pub fn cut_over_alarm(importer: u64) -> Alarm {
     Alarm {
         kind: AlarmKind::Corrupt as i32,
@@ -85,7 +85,7 @@ pub fn cut_over_alarm(importer: u64) -> Alarm {
     }
 }
 
-/// Whether an importer has raised this alarm. It says nothing about the data.
+/// Returns true if an importer raised this alarm, in which case it does not indicate corruption.
 pub fn is_cut_over(alarm: Alarm) -> bool {
     alarm == cut_over_alarm(alarm.member.0)
 }

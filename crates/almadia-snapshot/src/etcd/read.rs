@@ -21,7 +21,7 @@ use std::io::{Read, Seek};
 /// Releases before 3.6 write no storage version.
 const STORAGE_VERSIONS: [&[u8]; 4] = [b"", b"3.5.0", b"3.6.0", b"3.7.0"];
 
-/// An open snapshot of etcd.
+/// An etcd snapshot opened for reading.
 pub struct EtcdSnapshot<F> {
     pub(super) reader: Reader<F>,
     changes: u64,
@@ -32,7 +32,7 @@ impl<F: Read + Seek> EtcdSnapshot<F> {
     /// Checks every page in use, and returns all contents except the records.
     ///
     /// # Errors
-    /// [`ReadError`]; never panics, whatever the bytes.
+    /// Returns a [`ReadError`] if the file is unreadable or invalid. Never panics on malformed input.
     pub fn open(file: F) -> Result<(Self, ForeignState), ReadError> {
         let mut snapshot = Self {
             reader: Reader::open(file)?,
@@ -92,10 +92,10 @@ impl<F: Read + Seek> EtcdSnapshot<F> {
         self.changes
     }
 
-    /// All versions and tombstones, in the order of the changes.
+    /// Iterates over all versions and tombstones in revision order.
     ///
     /// # Errors
-    /// As [`EtcdSnapshot::open`].
+    /// See [`EtcdSnapshot::open`].
     pub fn records(&mut self) -> Result<impl Iterator<Item = Result<Record, ReadError>>, ReadError> {
         let entries = self.reader.bucket(KEYS)?.ok_or(ReadError::NotEtcd(KEYS))?;
         // `etcdutl snapshot restore --bump-revision` leaves an empty entry.
@@ -139,7 +139,7 @@ impl<F: Read + Seek> EtcdSnapshot<F> {
     }
 }
 
-/// The record of a change in etcd's history; `None` if it has no key, or belongs to another revision.
+/// Converts an etcd key-value pair to a record. Returns `None` if the key is empty or the revision does not match.
 pub fn record_of((main, sub): Position, tombstone: bool, pair: &mvccpb::KeyValue) -> Option<Record> {
     let is_valid = !pair.key.is_empty() && (tombstone || pair.mod_revision == main.0 && pair.version > 0);
     is_valid.then(|| {

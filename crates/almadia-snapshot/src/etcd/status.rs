@@ -3,23 +3,23 @@
 use super::{EtcdSnapshot, META, ReadError, STORAGE_VERSION};
 use std::io::{Read, Seek};
 
-/// The properties of a database file that do not follow from the store in it.
+/// File-level properties of an etcd database, which cannot be derived from its logical contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FileStatus {
     /// The CRC32C of each bucket's name, keys and values, in order.
     pub hash: u32,
-    /// Bytes up to the last allocated page.
+    /// The file size up to the last allocated page.
     pub bytes: u64,
     /// The storage version, which is empty before etcd 3.6.
     pub storage_version: String,
 }
 
 impl<F: Read + Seek> EtcdSnapshot<F> {
-    /// Reads every bucket.
+    /// Computes the file status by reading every bucket.
     ///
     /// # Errors
-    /// As [`EtcdSnapshot::open`].
+    /// See [`EtcdSnapshot::open`].
     pub fn file_status(&mut self) -> Result<FileStatus, ReadError> {
         let (mut hash, mut storage_version) = (0, String::new());
         for name in self.reader.bucket_names()? {

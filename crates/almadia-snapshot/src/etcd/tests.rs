@@ -189,7 +189,7 @@ fn quotas_round_trip_with_usage_and_cluster_version() {
     }
 }
 
-/// Any client could sign a token with the empty secret.
+/// Tokens must be rejected after a restore, because any client could sign one with the empty secret.
 #[test]
 fn restored_users_keep_passwords_but_not_tokens() {
     let back = restored(&exported(&SAMPLE)).unwrap();
@@ -226,7 +226,7 @@ fn invalid_files_produce_specific_errors() {
 }
 
 proptest! {
-    /// Long keys make deep trees.
+    /// Uses long keys to produce deep trees.
     #[test]
     fn entries_of_any_size_round_trip(sizes in btree_map((any::<u8>(), 1..2500_usize), prop_oneof![0..9_usize, 0..9000_usize], 0..150)) {
         let entries: Vec<_> = sizes.into_iter().map(|((byte, key), value)| (vec![byte; key], vec![!byte; value])).collect();
@@ -241,7 +241,7 @@ proptest! {
         }
     }
 
-    /// A file without a SHA-256 may have any bytes. It is rejected, or gives a store that can be saved again.
+    /// A corrupt file without a SHA-256 is either rejected or yields a store that can be exported again.
     #[test]
     fn corrupt_file_does_not_panic(files in vec(vec((any::<Index>(), prop_oneof![0..64_usize, 0..4096_usize], any::<u8>()), 1..5), 8)) {
         let whole = exported(&SAMPLE);

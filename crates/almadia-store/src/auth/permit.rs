@@ -16,9 +16,9 @@ use almadia_command::{
 /// A permission that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequiredPermission<'a> {
-    /// Any user that exists.
+    /// Requires any existing user.
     User,
-    /// The role `root`.
+    /// Requires the `root` role.
     Root,
     /// Read access to every key in a range.
     Read {
@@ -52,7 +52,7 @@ impl View {
         Ok(asking.may(need)?)
     }
 
-    /// Checks that `actor` may do all that a transaction contains, by the same rules as when it is applied.
+    /// Checks that `actor` is authorized for every operation in a transaction, using the same rules as at apply time.
     ///
     /// # Errors
     /// [`Refusal::Auth`], or a transaction that is nested too deeply.
@@ -64,7 +64,7 @@ impl View {
     }
 }
 
-/// Rejects a command that its user may not send, before any of it is applied.
+/// Authorizes a command before any part of it is applied.
 pub(crate) fn check(state: &View, command: &Command) -> Result<(), Refusal> {
     let (Some(asking), Some(kind)) = (RequestUser::of(state, command.actor.as_ref()), &command.kind) else {
         return Ok(());
@@ -92,7 +92,7 @@ struct RequestUser<'a> {
 }
 
 impl<'a> RequestUser<'a> {
-    /// None while auth is disabled, and for the cluster itself: neither needs permission.
+    /// Returns `None` if no authorization is needed: auth is disabled, or the command is internal.
     fn of(state: &'a View, actor: Option<&'a Actor>) -> Option<Self> {
         if !state.auth.is_enabled() || actor.is_some_and(|actor| actor.internal) {
             return None;
@@ -142,7 +142,7 @@ impl<'a> RequestUser<'a> {
         }
     }
 
-    /// Every user may see a lease that has no keys or does not exist.
+    /// Checks access to every key attached to a lease. Succeeds if the lease is empty or does not exist.
     fn may_touch_all(
         &self,
         actor: &Actor,

@@ -1,12 +1,12 @@
 //! Represents the keys that a role may read or write as a set of ranges.
 //!
-//! Each range is the half-open interval that etcd means by it; a single key is the interval up to its successor (the key and one zero
-//! byte). So adjacent ranges merge into one, and several together can cover a request that none of them covers alone.
+//! As in etcd, each range is a half-open interval, and a single key is the interval up to its successor (the key and
+//! one zero byte). Adjacent ranges merge, and several together can cover a request that none of them covers alone.
 
 use crate::bounds::{Bounds, End};
 use bytes::Bytes;
 
-/// The end of an interval: before a key, or unbounded.
+/// The upper bound of an interval, either exclusive or unbounded.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum IntervalEnd {
     Before(Bytes),
@@ -147,7 +147,7 @@ mod tests {
 
     /// As in etcd 3.5.30, an inverted or empty range requires permission for its first key.
     #[test]
-    fn inverted_range_requires_its_first_key() {
+    fn inverted_range_requires_permission_for_start_key() {
         let set = [ranges(&[("a", "c")])];
         check(&set, "b", "a", true);
         check(&set, "b", "b", true);
@@ -163,7 +163,7 @@ mod tests {
     proptest! {
         /// Compares with a slow model that checks each key of a small key space.
         #[test]
-        fn cover_matches_per_key_model(
+        fn range_coverage_matches_per_key_model(
             pairs in proptest::collection::vec((key(), key()), 0..6),
             split in 0usize..6,
             start in key(),

@@ -15,7 +15,7 @@ pub(super) const ROOT_ROLE: &str = "root";
 /// The user that must exist before auth can be enabled.
 pub(super) const ROOT_USER: &str = "root";
 
-/// An auth revision that no table reaches.
+/// A sentinel greater than any real auth revision.
 const NEVER: u64 = u64::MAX;
 
 /// The read permission type, numbered as in etcd.
@@ -31,13 +31,13 @@ pub struct AuthTable {
     content: Arc<Content>,
 }
 
-/// The table's data. It is copied when it changes while a view holds it.
+/// The table's data, shared with views and copied on write.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Content {
     pub(super) enabled: bool,
     /// Incremented by every change except enabling auth, as in etcd.
     pub(super) revision: u64,
-    /// Tokens issued at an earlier revision are invalid for all users: auth was disabled in between.
+    /// The oldest auth revision with valid tokens. Disabling auth invalidates all earlier tokens.
     pub(super) tokens_since: u64,
     /// Empty until auth is enabled for the first time.
     pub(super) token_secret: Bytes,
@@ -85,9 +85,9 @@ impl fmt::Debug for User {
 pub struct Role {
     /// Sorted by key, then by grant order, as etcd lists them.
     permissions: Vec<Permission>,
-    /// Derived from the permissions.
+    /// The readable key ranges, derived from `permissions`.
     readable: Ranges,
-    /// Derived from the permissions.
+    /// The writable key ranges, derived from `permissions`.
     writable: Ranges,
 }
 
@@ -247,7 +247,7 @@ impl Role {
         &self.writable
     }
 
-    /// Adds a permission; replaces one for the same keys.
+    /// Adds a permission, replacing any existing one for the same key range.
     pub(super) fn grant(&mut self, permission: Permission) {
         let same =
             |other: &&mut Permission| other.key == permission.key && other.range_end == permission.range_end;
@@ -281,7 +281,7 @@ impl Role {
     }
 }
 
-/// No `Debug`: it holds the token secret.
+/// The encoded auth table. Omits `Debug` because it contains the token secret.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 struct WireAuth {
@@ -299,7 +299,7 @@ struct WireAuth {
     roles: Vec<WireRole>,
 }
 
-/// No `Debug`: it holds a password hash.
+/// An encoded user. Omits `Debug` because it contains a password hash.
 #[derive(Clone, PartialEq, Message)]
 #[prost(skip_debug)]
 struct WireUser {
@@ -426,7 +426,7 @@ mod tests {
         table
     }
 
-    /// The bytes of a released format must stay readable: change them only together with the format's version.
+    /// Released formats must remain readable. Change these bytes only together with the format version.
     #[test]
     fn encoding_matches_golden_bytes_and_round_trips() {
         let bytes = sample().encode();

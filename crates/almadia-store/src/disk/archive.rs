@@ -6,9 +6,9 @@
 //!
 //! The format version is that of the manifest.
 //!
-//! The manifest names every segment with its length and checksum, so a backup can be checked without anything else. A client that stores
-//! the bytes may append a SHA-256 checksum of the whole. etcdctl recognizes that by the length: a multiple of 512 plus the length of the
-//! checksum.
+//! The manifest lists every segment with its length and checksum, so a backup can be verified on its own. A client that
+//! stores the bytes may append a SHA-256 checksum of the whole. etcdctl recognizes that by the length: a multiple of
+//! 512 plus the length of the checksum.
 
 use super::archive_records::ArchiveRecords;
 use super::disk_store::DiskStore;
@@ -109,7 +109,7 @@ pub struct RestoreOverrides {
     pub membership: Bytes,
     /// Added to the revision, so that clients never see a known revision with different data.
     pub revisions_more: u64,
-    /// Makes all revisions of the backup compacted: older watches are cancelled and start again.
+    /// Whether to mark all revisions of the backup as compacted, which forces older watches to restart.
     pub mark_compacted: bool,
 }
 
@@ -153,7 +153,7 @@ impl<R: Read> Archive<R> {
         })
     }
 
-    /// Makes [`Archive::unpack`] build a store within this budget.
+    /// Sets the memory budget for the store that [`Archive::unpack`] builds.
     #[must_use]
     pub fn paged(self, paging: Arc<PagingBudget>) -> Self {
         Self {
@@ -175,9 +175,8 @@ impl<R: Read> Archive<R> {
         inspect::tables(&self.manifest)
     }
 
-    /// All records in the order of the changes, with one block in memory. They include tombstones and superseded
-    /// versions; the last record of a key is its state. The backup is verified only when the iterator has ended
-    /// without an error.
+    /// Iterates over all records in revision order, one block at a time, including tombstones and superseded versions.
+    /// The last record of a key is its current state. The backup is verified only once the iterator ends without error.
     pub fn records(self) -> impl Iterator<Item = Result<Record, StorageError>> {
         ArchiveRecords::new(self.rest, &self.manifest.segments)
     }

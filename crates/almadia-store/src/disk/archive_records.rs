@@ -13,21 +13,21 @@ use std::io::Read;
 /// Chunk size for reading a footer.
 const PIECE_BYTES: u64 = 64 << 10;
 
-/// The records of the segments that follow a backup's manifest. Ends after an error.
+/// An iterator over the records in a backup's segments. Stops after the first error.
 pub(super) struct ArchiveRecords<R> {
     from: R,
     unread: VecDeque<SegmentInfo>,
     reading: Option<SegmentCursor>,
-    /// The rest of the current block.
+    /// The remaining records of the current block.
     records: VecDeque<Record>,
     last: Option<Position>,
     is_done: bool,
-    /// Reused for each block.
+    /// A read buffer, reused for each block.
     stored: Vec<u8>,
     raw: Vec<u8>,
 }
 
-/// The progress in one segment.
+/// The read position within a segment.
 struct SegmentCursor {
     info: SegmentInfo,
     bytes_left: u64,

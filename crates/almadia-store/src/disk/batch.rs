@@ -1,4 +1,4 @@
-//! Writes a run of new segments of about the configured size; the last is smaller.
+//! Writes records to new segments, rolling over at about the configured size.
 
 use almadia_disk::{Disk, DiskError};
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl Batch {
         writer.push(record)
     }
 
-    /// Completes and syncs the files; the caller must still sync the directory. None when there was no record.
+    /// Finishes, syncs and returns the segments, if any. The caller must still sync the directory.
     pub(super) fn finish(&mut self, disk: &dyn Disk) -> Result<Vec<Arc<OpenSegment>>, DiskError> {
         self.close(disk)?;
         Ok(std::mem::take(&mut self.done))

@@ -18,7 +18,7 @@ pub(super) const BLOCK_HEADER_BYTES: usize = 12;
 
 const FLAG_TOMBSTONE: u8 = 1;
 
-/// Only in segments of format version 2.
+/// Marks a record with provenance. Used only in segment format version 2.
 const FLAG_PROVENANCE: u8 = 2;
 
 /// The on-disk form of a record.
@@ -149,7 +149,7 @@ impl BlockEncoder {
         }
     }
 
-    /// Appends the block that holds `raw`.
+    /// Encodes `raw` as a block and appends it to `into`.
     pub(super) fn put(&mut self, raw: &[u8], into: &mut Vec<u8>) {
         assert!(!raw.is_empty(), "a block holds at least one record");
         self.payload.resize(get_maximum_output_size(raw.len()), 0);
@@ -222,7 +222,7 @@ mod tests {
         }
     }
 
-    /// Released blocks must remain readable.
+    /// Blocks written by earlier releases must remain readable.
     #[test]
     fn block_matches_golden_bytes() {
         let mut raw = Vec::new();

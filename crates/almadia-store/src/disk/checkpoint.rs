@@ -1,4 +1,4 @@
-//! Writes what changed in a view since the last checkpoint to disk.
+//! Persists the changes made since the last checkpoint.
 
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{LogIndex, Revision, Term};
@@ -20,11 +20,11 @@ use crate::record::Record;
 /// The result of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointDone {
-    /// The last log entry that the newest manifest holds.
+    /// The last log entry included in the newest manifest.
     pub applied: (LogIndex, Term),
-    /// The last log entry that both kept manifests hold: the log up to here may be purged.
+    /// The last log entry included in both retained manifests. The log may be purged up to this entry.
     pub purgeable: (LogIndex, Term),
-    /// Bytes of the segments that were written; 0 when only a manifest was written, or nothing.
+    /// Total size of the new segments, or 0 if none were written.
     pub bytes_written: u64,
 }
 
@@ -55,8 +55,8 @@ impl DiskStore {
         })
     }
 
-    /// Makes a checkpoint and replaces rewritten segments in the same manifest. The view must not be older than the one the rewrite used.
-    /// Takes the new segments over: on an error it removes them.
+    /// Makes a checkpoint and replaces rewritten segments in the same manifest. The view must not be older than the one
+    /// the rewrite used. Takes ownership of the new segments and removes them on error.
     pub(super) fn checkpoint_replacing(
         &mut self,
         view: &View,
@@ -123,7 +123,7 @@ impl DiskStore {
         Ok(())
     }
 
-    /// Offers the segments of the current manifest to the store, which may then evict their records.
+    /// Publishes the segments of the current manifest to the store, which may then evict their records.
     fn publish_segments(&self, revision: Revision, written: &[Arc<OpenSegment>]) {
         let Some(pager) = &self.pager else { return };
         let named = &self.current.segments;
@@ -154,8 +154,8 @@ impl DiskStore {
         }
     }
 
-    /// Writes the records after the last checkpoint, except dead values: on a full volume, deleting and compacting must make a
-    /// checkpoint fit, because no file is freed without one.
+    /// Writes the records since the last checkpoint, skipping dead values. On a full volume, deleting and compacting
+    /// must shrink the checkpoint enough to fit, because files are freed only by a checkpoint.
     fn write_delta(&mut self, view: &View) -> Result<Vec<Arc<OpenSegment>>, StorageError> {
         let from = self.current.revision;
         // A view with another pager belongs to the state before a snapshot.

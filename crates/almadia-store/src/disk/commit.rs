@@ -23,11 +23,11 @@ impl From<CommitError> for StorageError {
 }
 
 impl DiskStore {
-    /// Writes `manifest` under the next number. Its segments must be synced, with their final names. On success it is the current manifest,
-    /// the current one becomes the previous one, and files that neither names are removed.
+    /// Writes `manifest` under the next number. Its segments must be synced, with their final names. On success it is
+    /// the current manifest, the current one becomes the previous one, and files that neither references are removed.
     ///
-    /// On an error the state stays unchanged. No number is used twice, so a manifest with a half-failed rename can never count as a
-    /// later one.
+    /// On an error the state stays unchanged. Numbers are never reused, so a manifest whose rename had an unknown
+    /// outcome cannot be mistaken for a later one.
     pub(super) fn commit(&mut self, mut manifest: Manifest) -> Result<(), CommitError> {
         manifest.number = self.next_number;
         manifest.next_generation = self.next_generation;

@@ -1,6 +1,6 @@
 //! Removes all garbage from the segments on request, and estimates how much there is.
 //!
-//! `garbage` rewrites only the segments that are worth it. A defragmentation rewrites every segment that may hold a dead record.
+//! Unlike background garbage collection, defragmentation rewrites every segment that may contain a dead record.
 
 use almadia_command::Revision;
 
@@ -10,12 +10,12 @@ use super::garbage::RECORD_OVERHEAD_BYTES;
 use crate::View;
 
 impl DiskStore {
-    /// Does a bounded piece of a defragmentation; returns true while there is more to do. At its end no file holds a record that was
-    /// dead at the compacted revision `compacted`. Later compactions do not prolong it. Calls may alternate with
-    /// [`DiskStore::collect_garbage`], which also completes an abandoned rewrite.
+    /// Performs one bounded defragmentation step. Returns true if more work remains. On completion, no file contains a
+    /// record that was dead at the compacted revision `compacted`. Later compactions do not prolong it. Calls may
+    /// alternate with [`DiskStore::collect_garbage`], which also completes an abandoned rewrite.
     ///
     /// # Errors
-    /// As [`DiskStore::collect_garbage`].
+    /// See [`DiskStore::collect_garbage`].
     pub fn defragment(&mut self, view: &View, compacted: Revision) -> Result<bool, StorageError> {
         if view.applied().0 < self.current.applied.0 {
             // A snapshot has replaced the state, and its view is not published yet.
@@ -38,7 +38,7 @@ impl DiskStore {
         Ok(true)
     }
 
-    /// Approximate bytes that [`DiskStore::defragment`] would free; 0 after one, until the next compaction or merge.
+    /// Estimates the bytes that [`DiskStore::defragment`] would free. Stays 0 afterwards until a compaction or merge.
     pub fn reclaimable_bytes(&self, view: &View) -> u64 {
         let segments = &self.current.segments;
         let (mut dirty_bytes, mut counted_bytes, mut bytes, mut raw_bytes) = (0, 0, 0, 0);

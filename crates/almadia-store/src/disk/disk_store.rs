@@ -1,4 +1,4 @@
-//! Owns the files of the store: kept manifests, the rewrite in progress, sizes on disk.
+//! Manages the store's files, tracking retained manifests, the current rewrite and disk usage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::paging::Pager;
 /// Disk store options. The defaults are suitable for production.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Above 1, two threads load the segments at open and after a received snapshot. With 1, the caller's thread does.
+    /// Segment loading, at open and after a snapshot, uses two threads if this exceeds 1, else the calling thread.
     pub load_threads: usize,
     /// Target segment size. A segment ends with the first revision that reaches it.
     pub segment_bytes: u64,
@@ -24,7 +24,7 @@ pub struct Options {
     pub block_bytes: usize,
     /// Maximum number of segments below half of `segment_bytes` before adjacent ones are merged.
     pub small_segments_max: usize,
-    /// Upper bound of the reserve, which is at most 2 % of the volume; 0 for none.
+    /// Maximum size of the reserve file, further capped at 2% of the volume. 0 disables it.
     pub reserve_bytes_max: u64,
     /// Maximum number of blocks rewritten per call to [`DiskStore::collect_garbage`].
     pub slice_blocks: usize,
@@ -74,7 +74,7 @@ pub struct DiskStore {
     pub(super) leftovers: Vec<String>,
     pub(super) garbage: Garbage,
     pub(super) rewrite: Option<Rewrite>,
-    /// Generations of the segments that may have a key file, and need no other.
+    /// Generations of the segments for which key file creation has already been attempted.
     pub(super) key_files: BTreeSet<u64>,
     /// The generation that was scrubbed last.
     pub(super) scrubbed: u64,
@@ -84,7 +84,7 @@ pub struct DiskStore {
     /// Length of the newest manifest.
     pub(super) manifest_bytes: u64,
     pub(super) damages: Vec<Damage>,
-    /// Shared with the store, if that evicts records.
+    /// Paging state shared with the store, or `None` if eviction is disabled.
     pub(super) pager: Option<Arc<Pager>>,
 }
 
@@ -94,7 +94,7 @@ impl DiskStore {
         &self.damages
     }
 
-    /// The last log entry that is in the newest checkpoint.
+    /// Returns the last log entry included in the newest checkpoint.
     pub fn checkpointed(&self) -> (LogIndex, Term) {
         self.current.applied
     }
@@ -104,7 +104,7 @@ impl DiskStore {
         self.previous.as_ref().unwrap_or(&self.current).applied
     }
 
-    /// How many segments the newest checkpoint has.
+    /// Returns the number of segments in the newest checkpoint.
     pub fn segment_count(&self) -> usize {
         self.current.segments.len()
     }
@@ -117,13 +117,13 @@ impl DiskStore {
         by_generation.values().sum()
     }
 
-    /// Bytes of the newest manifest.
+    /// Returns the size of the newest manifest.
     pub fn manifest_bytes(&self) -> u64 {
         self.manifest_bytes
     }
 
-    /// Approximate bytes of the newest checkpoint's segments that hold readable records. Segments that have not been counted yet count as
-    /// live.
+    /// Estimates the size of the live records in the newest checkpoint. Segments that have not been counted yet count
+    /// as live.
     pub fn disk_live_bytes(&self) -> u64 {
         self.current
             .segments

@@ -1,4 +1,4 @@
-//! Defines the errors of the state on disk.
+//! Defines the disk store's errors.
 
 use std::fmt;
 
@@ -53,7 +53,7 @@ pub enum StorageError {
     /// No manifest is usable. The member needs a snapshot from its leader, or a backup.
     #[error("no valid manifest found ({}); empty the data directory and rejoin as a new member, or restore a backup", list(.0))]
     NothingValid(Vec<Damage>),
-    /// There are segments but no manifest: it was removed. The segments alone do not define the state.
+    /// Segments exist but the manifest is missing. The state cannot be recovered from segments alone.
     #[error(
         "found {0} but no MANIFEST file; restore the missing file, or empty the data directory and rejoin as a new member"
     )]

@@ -1,7 +1,7 @@
 //! Decodes numbers and byte strings from untrusted bytes, and encodes them.
 //!
-//! Fixed numbers are little-endian; small numbers are LEB128 varints. Decoding never panics and never reserves memory because of a length
-//! in the input. It returns None when the bytes end or do not fit.
+//! Fixed numbers are little-endian; small numbers are LEB128 varints. Decoding never panics and never allocates based
+//! on a length in the input. It returns `None` for truncated or out-of-range input.
 
 /// A cursor over unread bytes.
 #[derive(Clone, Copy, Debug)]

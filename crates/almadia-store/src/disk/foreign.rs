@@ -125,7 +125,7 @@ impl ForeignState {
         }
     }
 
-    /// A view with only the small tables. The leases count as granted at the entry `applied`.
+    /// Builds a view that contains only the metadata tables. Leases are treated as granted at index `applied`.
     pub(super) fn tables(&self, hash: HistoryHash, applied: LogIndex) -> View {
         let mut tables = View {
             auth: AuthTable::imported(&self.auth),

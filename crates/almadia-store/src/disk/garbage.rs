@@ -46,10 +46,10 @@ const SEGMENTS_MANY: usize = 256;
 /// Maximum number of segments per rewrite, because their space is freed only when it completes.
 const REWRITTEN_MAX: usize = 16;
 
-/// A rewrite takes at most this part of the free space, unless one segment needs more. The WAL and checkpoints need the rest.
+/// Limits a rewrite to 1/N of the free space, unless one segment needs more, to leave room for the WAL and checkpoints.
 const FREE_SPACE_SHARE: u64 = 4;
 
-/// The known dead record counts.
+/// Per-segment garbage statistics.
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
     /// Live bytes (before compression) by generation, for segments that have been counted.
@@ -63,7 +63,7 @@ pub(super) struct Garbage {
     walk: Option<Walk>,
 }
 
-/// A walk through the index, in progress.
+/// An in-progress index scan that counts live bytes per segment.
 #[derive(Debug)]
 struct Walk {
     /// The key at which the walk resumes.
@@ -74,7 +74,7 @@ struct Walk {
 }
 
 impl Garbage {
-    /// Approximate bytes of a segment's file that hold live records.
+    /// Estimates the on-disk size of a segment's live records.
     pub(super) fn live_share(&self, segment: &SegmentInfo) -> u64 {
         let raw = segment.counts.raw_bytes.max(1);
         let live = self
@@ -86,12 +86,12 @@ impl Garbage {
         (u128::from(segment.bytes) * u128::from(live) / u128::from(raw)) as u64
     }
 
-    /// Whether the segment has nothing but dead records and compacted tombstones. Dead records stay dead, so an old count is enough.
+    /// Whether the segment has only dead records and compacted tombstones. Once true, this cannot become stale.
     pub(super) fn has_no_live_record(&self, segment: &SegmentInfo) -> bool {
         segment.last < self.counted_at && self.live.get(&segment.generation) == Some(&0)
     }
 
-    /// Abandons the count in progress. It knows segments by generation, and would find no live record in one that is rewritten meanwhile.
+    /// Cancels the current scan. It tracks segments by generation, so it would count a rewritten segment as all dead.
     pub(super) fn abandon_walk(&mut self) {
         self.walk = None;
     }
@@ -278,7 +278,7 @@ impl DiskStore {
         Ok(is_due || self.keep_key_files(view))
     }
 
-    /// Removes the segments that only the previous manifest names, if the next rewrite may need their space. Returns the free bytes.
+    /// Removes replaced segments if the next rewrite may need their space. Returns the free space in bytes.
     pub(super) fn make_room(&mut self) -> Result<u64, StorageError> {
         let free_bytes = self.free_bytes();
         if self.replaced_bytes() <= room_bytes(free_bytes) {
@@ -312,7 +312,7 @@ impl DiskStore {
         self.disk_bytes() - named
     }
 
-    /// Counts the next keys: each key has at most one live version at or below the compacted revision.
+    /// Advances the scan by a batch of keys. Each has at most one live version at or below the compacted revision.
     fn step_walk(&mut self, view: &View) {
         let Some(mut walk) = self.garbage.walk.take() else {
             return;
@@ -367,7 +367,7 @@ impl DiskStore {
     }
 }
 
-/// The bytes that a rewrite may write, unless one segment needs more.
+/// Returns the space budget of a rewrite, which only a single segment may exceed.
 fn room_bytes(free_bytes: u64) -> u64 {
     free_bytes / FREE_SPACE_SHARE
 }
@@ -381,7 +381,7 @@ fn tolerated_share(segments: &[SegmentInfo], free_bytes: u64) -> u64 {
         .clamp(TOLERATED_SHARES.0, TOLERATED_SHARES.1)
 }
 
-/// Tombstones up to this revision in the segment at `at` are no longer needed: all older segments are clean.
+/// Returns the revision up to which segment `at` can drop tombstones, because all older segments are clean.
 pub(super) fn tombstones_needed_after(segments: &[SegmentInfo], at: usize) -> i64 {
     segments[..at]
         .iter()
@@ -394,7 +394,7 @@ fn records(segments: &[SegmentInfo]) -> u64 {
     segments.iter().map(|segment| segment.counts.records).sum()
 }
 
-/// Approximate number of records on disk that the store has dropped. It assumes one record for each revision after the checkpoint.
+/// Estimates the number of dead records on disk, assuming one record per revision since the checkpoint.
 fn dead(segments: &[SegmentInfo], view: &View, checkpointed: i64) -> u64 {
     let newer = u64::try_from(view.revision().0 - checkpointed).unwrap_or(0);
     (records(segments) + newer).saturating_sub(view.sizes().revisions)
@@ -533,7 +533,7 @@ mod tests {
         );
     }
 
-    /// With new small segments all the time, their number stays bounded, and each byte is written only a few times.
+    /// Under a steady stream of small segments, the segment count and the write amplification stay bounded.
     #[test]
     fn merging_is_bounded() {
         let options = Options {

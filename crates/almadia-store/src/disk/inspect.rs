@@ -28,7 +28,7 @@ pub struct Summary {
     pub compacted: Revision,
     /// The hash of the history up to the requested revision.
     pub hash: HistoryHash,
-    /// Keys that exist at `revision`.
+    /// The number of live keys at `revision`.
     pub keys: u64,
     /// The number of leases.
     pub leases: usize,
@@ -44,17 +44,17 @@ pub struct Summary {
 
 /// Accumulates statistics over a backup's records in revision order.
 pub(super) struct Inspection {
-    /// Revisions and small tables, without records.
+    /// Revisions and metadata tables, without records.
     tables: View,
     /// The create revision and the version of each live key.
     live: BTreeMap<Box<[u8]>, (Revision, i64)>,
     hash_revision: Revision,
-    /// The sum of the changes after `hash_revision`, negated.
+    /// The negated hash of the changes after `hash_revision`.
     later: HistoryHash,
 }
 
 impl Inspection {
-    /// `hash_revision` is the revision of [`Summary::hash`]; without one it is the newest.
+    /// Starts an inspection. [`Summary::hash`] is computed at `hash_revision`, by default the latest revision.
     pub(super) fn new(manifest: &Manifest, hash_revision: Option<Revision>) -> Result<Self, StorageError> {
         let tables = tables(manifest)?;
         Ok(Self {
@@ -65,7 +65,7 @@ impl Inspection {
         })
     }
 
-    /// Adds the records of a segment's file. A manifest's segments ascend, and the reader checks the order within one.
+    /// Adds a segment's records. Ordering is already validated by the manifest and the segment reader.
     pub(super) fn add_segment(&mut self, info: &SegmentInfo, bytes: Vec<u8>) -> Result<(), StorageError> {
         let disk = MemDisk::new();
         disk.create_dir(SEGMENT_DIR)?;
@@ -133,7 +133,7 @@ impl ForeignState {
     }
 }
 
-/// The revisions and the small tables of a manifest, as a view without records.
+/// The revisions and the metadata tables of a manifest, as a view without records.
 pub(super) fn tables(manifest: &Manifest) -> Result<View, StorageError> {
     let restorer = Restorer::new(&RestoredState {
         applied: manifest.applied,

@@ -1,7 +1,8 @@
 //! Writes and reads key files: the records of a segment without their values.
 //!
-//! A start reads them in place of segments with values that it would evict anyway. They are a cache: no manifest names them, they are not
-//! synced, and a start reads the segment when its key file is missing or damaged. A key file is one block (see `block`) of:
+//! Startup reads them instead of segments whose values would be evicted anyway. They are a cache: no manifest
+//! references them, they are not synced, and startup falls back to the segment if its key file is missing or corrupt. A
+//! key file is one block (see `block`) of:
 //!
 //! ```text
 //! magic 8, format version u32, checksum of the segment u32
@@ -27,7 +28,7 @@ use crate::{PagingBudget, View};
 
 const MAGIC: &[u8; 8] = b"ALMA-key";
 
-/// A file with another version is removed and written again.
+/// The key file format version. Files with any other version are regenerated.
 const FORMAT_VERSION: u32 = 1;
 
 /// Maximum size of a key file, which is held entirely in memory while it is written or read.
@@ -150,8 +151,8 @@ fn header(info: &SegmentInfo) -> Vec<u8> {
     header
 }
 
-/// Passes stubs and tombstones for all records of a segment to `take`, and opens the segment without reading its blocks. Returns `None`, and has
-/// passed nothing, when the segment has no usable key file.
+/// Passes stubs and tombstones for all records of a segment to `take`, and opens the segment without reading its
+/// blocks. Returns `None` without calling `take` if the segment has no usable key file.
 pub(super) fn read(
     disk: &dyn Disk,
     info: &SegmentInfo,

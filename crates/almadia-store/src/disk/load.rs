@@ -18,13 +18,13 @@ use crate::record::{Record, RecordError};
 use crate::restore::{Restorer, Run};
 use crate::{RestoreError, RestoredState, Store};
 
-/// Records are sorted and inserted in runs; two runs are in memory at a time. A run is this fraction of the files,
-/// within these bounds, because the sweep after each run visits all keys that change often.
+/// Records are sorted and inserted in batches, two of which are in memory at a time. A batch is 1/N of the total file
+/// size, clamped to the bounds below, because the sweep after each batch visits all frequently written keys.
 const RUN_SHARE: u64 = 128;
 const RUN_BYTES_MIN: u64 = 8 << 20;
 const RUN_BYTES_MAX: u64 = 64 << 20;
 
-/// Builds the store that `manifest` defines. With `threads` above 1, one thread reads while another inserts; the result is the same.
+/// Loads the store from `manifest`. If `threads` exceeds 1, reading and inserting overlap, with the same result.
 pub(super) fn load(
     disk: &dyn Disk,
     manifest: &Manifest,

@@ -1,7 +1,7 @@
 //! Finds records in open segments by their position.
 //!
-//! Segments and their blocks ascend by position, and memory has the first position of each block. So a record costs one read, and a
-//! rewrite of its segment changes nothing in the index.
+//! Segments and blocks are sorted by position, and the first position of each block is kept in memory. A lookup
+//! therefore costs one read, and rewriting a segment does not affect the index.
 
 use super::block::{StoredRecord, read_block};
 use super::fields::Fields;
@@ -21,7 +21,7 @@ pub(crate) struct Segments {
     pub(super) open: Vec<Arc<OpenSegment>>,
 }
 
-/// A complete segment. It stays readable after its name is removed.
+/// An open, finished segment. It stays readable after its file is unlinked.
 #[derive(Debug)]
 pub(super) struct OpenSegment {
     pub(super) info: SegmentInfo,
@@ -32,17 +32,17 @@ pub(super) struct OpenSegment {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BlockLocation {
-    /// The position of its first record.
+    /// The position of the block's first record.
     pub(super) main: i64,
     pub(super) sub: u32,
     pub(super) len: u32,
     pub(super) offset: u64,
 }
 
-/// The number of a segment, and of a block in it.
+/// A segment index and a block index within that segment.
 type BlockId = (usize, usize);
 
-/// Reads records, and keeps the last block. It reports a block that cannot be read to the pager.
+/// A record reader that caches the last block and reports unreadable blocks to the pager.
 pub(crate) struct Cursor<'a> {
     segments: &'a Segments,
     pager: &'a Pager,
@@ -64,7 +64,7 @@ impl Segments {
         })
     }
 
-    /// The last block that begins at or before `position`, or else the first of all.
+    /// Returns the last block that starts at or before `position`, falling back to the first block.
     fn block_of(&self, position: Position) -> Option<BlockId> {
         let is_before = |block: &BlockLocation| (Revision(block.main), block.sub) <= position;
         let segment = self
@@ -106,7 +106,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The record at `position`; `None` when it is not there or cannot be read.
+    /// Returns the record at `position`, or `None` if it is missing or unreadable.
     pub(crate) fn find(&mut self, position: Position) -> Option<Record> {
         match self.first_from(self.segments.block_of(position)?, position) {
             Ok(found) => found.filter(|record| record.position() == position),
@@ -114,7 +114,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The records from `from` up to revision `last`. Ends after an error.
+    /// Iterates over the records from `from` up to revision `last`. Stops after the first error.
     pub(crate) fn scan(
         mut self,
         mut from: Position,

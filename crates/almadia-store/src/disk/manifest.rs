@@ -1,4 +1,4 @@
-//! Encodes the manifest: which segments are the state, and up to which log entry.
+//! Encodes the manifest, which lists a checkpoint's segments and its last applied log entry.
 //!
 //! One checksum covers the applied index and the list of segments, so they cannot disagree.
 //!
@@ -26,8 +26,8 @@ use crate::table::Table;
 
 const MAGIC: &[u8; 8] = b"ALMA-man";
 
-/// The format from cluster version 3 on. This release reads it and all earlier ones. The layout is that of format 1;
-/// the number keeps earlier releases, which would ignore the new sections, from opening the state.
+/// The format used since cluster version 3. This release also reads all earlier formats. The layout matches format 1,
+/// but the new number stops earlier releases, which would ignore the new sections, from opening the store.
 pub(super) const FORMAT_VERSION: u32 = 2;
 
 /// Maximum manifest size, enough for 100,000 segments (6 TiB) and tens of millions of leases.
@@ -47,14 +47,14 @@ pub(super) struct Manifest {
     /// The next unused segment generation.
     pub(super) next_generation: u64,
     pub(super) membership: Bytes,
-    /// Small tables (leases, users, alarms, ...), stored whole and opaque to the disk store.
+    /// Metadata tables (leases, users, alarms, ...), stored whole and opaque to the disk store.
     pub(super) sections: BTreeMap<String, Bytes>,
     /// The segments, in revision order and without overlap.
     pub(super) segments: Vec<SegmentInfo>,
 }
 
 impl Manifest {
-    /// The state before the first entry.
+    /// Creates the manifest of an empty store.
     pub(super) fn empty(number: u64) -> Self {
         Self {
             number,
@@ -68,7 +68,7 @@ impl Manifest {
         }
     }
 
-    /// The oldest format that can hold this state.
+    /// Returns the oldest format version that can represent this state.
     fn format_version(&self) -> u32 {
         if self.sections.contains_key(ClusterTable::SECTION) {
             FORMAT_VERSION
@@ -105,7 +105,7 @@ impl Manifest {
         bytes
     }
 
-    /// Decodes a manifest; `name` is for the error.
+    /// Decodes a manifest. `name` is used in error messages.
     ///
     /// # Errors
     /// [`StorageError::Damaged`], or [`StorageError::Newer`] when a newer release wrote it; never panics.
@@ -274,7 +274,7 @@ mod tests {
         }
     }
 
-    /// Released manifests must remain readable.
+    /// Manifests written by earlier releases must remain readable.
     #[test]
     fn manifest_matches_golden_bytes() {
         let bytes = manifest().encode();
@@ -287,7 +287,7 @@ mod tests {
         assert_eq!(Manifest::decode(&bytes, "m").unwrap(), manifest());
     }
 
-    /// Every single wrong bit and every truncation is detected.
+    /// Every single-bit flip and every truncation is detected.
     #[test]
     fn decode_detects_corruption() {
         let bytes = manifest().encode();

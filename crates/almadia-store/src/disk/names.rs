@@ -2,13 +2,12 @@
 
 use super::segment::SegmentInfo;
 
-/// The directory of the segments.
 pub(super) const SEGMENT_DIR: &str = "seg";
-/// The directory that collects a snapshot from a peer.
+/// The staging directory for a snapshot received from a peer.
 pub(super) const INCOMING_DIR: &str = "snap-in";
 /// The directory with hard links to files that are being sent.
 pub(super) const OUTGOING_DIR: &str = "snap-out";
-/// Space kept free for a manifest on a full volume.
+/// The file that reserves space for writing a manifest on a full volume.
 pub(super) const RESERVE: &str = "reserve";
 
 const MANIFEST_PREFIX: &str = "MANIFEST-";
@@ -16,7 +15,7 @@ const TEMPORARY_SUFFIX: &str = ".tmp";
 const KEYS_SUFFIX: &str = ".keys";
 const MARKER_SUFFIX: &str = ".index";
 
-/// `MANIFEST-<number>`, in the data directory itself.
+/// Returns `MANIFEST-<number>`, relative to the data directory.
 pub(super) fn manifest(number: u64) -> String {
     format!("{MANIFEST_PREFIX}{number}")
 }
@@ -28,7 +27,7 @@ pub(super) fn manifest_number(name: &str) -> Option<u64> {
     (manifest(number) == name).then_some(number)
 }
 
-/// The name of a file until it is complete and synced.
+/// Returns the temporary name that a file has until it is complete and synced.
 pub(super) fn temporary(name: &str) -> String {
     format!("{name}{TEMPORARY_SUFFIX}")
 }

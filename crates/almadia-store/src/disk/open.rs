@@ -37,10 +37,10 @@ impl DiskStore {
         Self::open_paged(disk, options, None)
     }
 
-    /// As [`DiskStore::open`]. With `paging` the store evicts records to stay within that budget, and keeps each segment open.
+    /// Like [`DiskStore::open`]. With `paging` set, evicts records to fit that budget and keeps all segments open.
     ///
     /// # Errors
-    /// As [`DiskStore::open`].
+    /// See [`DiskStore::open`].
     pub fn open_paged(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -131,7 +131,7 @@ impl DiskStore {
         })
     }
 
-    /// The next older manifest, if it is usable as a fallback. Checks only lengths: scrubbing reads the rest.
+    /// Returns the previous manifest if it is a usable fallback. Checks only file sizes; scrubbing verifies contents.
     fn find_previous(&self, numbers: &[u64]) -> Option<Manifest> {
         let number = *numbers.iter().find(|number| **number < self.current.number)?;
         let older = manifest::read(self.disk.as_ref(), &names::manifest(number)).ok()?;

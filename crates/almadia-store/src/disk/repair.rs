@@ -61,12 +61,12 @@ impl DiskStore {
         Ok(mended)
     }
 
-    /// Repairs the segments that [`View::has_damage`] reports. Returns the positions of records that neither memory nor an intact block
-    /// has: call it again with those records, from a peer's [`View::records_at`], as `supplied`. If no peer has them, see
-    /// [`DiskStore::abandon_provenance`].
+    /// Repairs the segments that [`View::has_damage`] reports. Returns the positions of records that cannot be
+    /// recovered locally. Fetch them with a peer's [`View::records_at`] and call again, passing them as `supplied`. If
+    /// no peer has them, see [`DiskStore::abandon_provenance`].
     ///
     /// # Errors
-    /// A failing disk; the call may be repeated.
+    /// Fails on a disk error. The call may be retried.
     pub fn repair_damaged(
         &mut self,
         view: &View,
@@ -159,8 +159,8 @@ impl DiskStore {
         Ok(())
     }
 
-    /// Replaces the segment at `at` by the records that the index names. The index lacks the tombstones that compaction dropped. So if the
-    /// segment may have held some that older segments need, those segments are rewritten too.
+    /// Rebuilds the segment at `at` from the index. The index lacks compacted tombstones, so older segments that may
+    /// depend on such tombstones are rewritten too.
     fn write_again(
         &mut self,
         at: usize,
@@ -188,7 +188,7 @@ impl DiskStore {
     }
 }
 
-/// Every record of a segment that is readable, or visible to a watch, at the compacted revision or later, in order. Visits all keys.
+/// Returns, in order, the segment's records that are still visible to reads or watches. Scans all keys.
 fn retained(
     view: &View,
     segment: &SegmentInfo,

@@ -1,7 +1,7 @@
 //! Restores a backup together with later revisions and journal events.
 //!
 //! Revisions go straight into segments, and events into the tables, so neither is kept in memory. All input is
-//! untrusted. The result is then loaded like any other state, which checks that the records form a history.
+//! untrusted. The result is then loaded like any other state, which checks that the records form a consistent history.
 
 use super::archive::{Archive, RestoreOverrides};
 use super::archive_records::ArchiveRecords;
@@ -36,7 +36,7 @@ pub struct ReplayTarget {
 }
 
 impl ReplayTarget {
-    /// The state at `revision` without the `excluded` prefixes.
+    /// Creates a target at `revision` that omits the `excluded` prefixes.
     pub fn new(revision: Revision, excluded: Vec<Bytes>) -> Self {
         Self { revision, excluded }
     }
@@ -48,7 +48,7 @@ impl ReplayTarget {
     }
 }
 
-/// A change after a backup. Revisions ascend and so do events; how the two are interleaved does not matter.
+/// A change made after a backup. Revisions and events must each be in order, but may be interleaved arbitrarily.
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum ReplayedChange {
@@ -111,17 +111,16 @@ struct Replay<'a> {
     target: &'a ReplayTarget,
     /// The revision and the last event of the backup.
     base: (Revision, u64),
-    /// The tables after the events so far. Its revision is that of the last event, or of the backup.
+    /// The tables with the events replayed so far, at the revision of the last event or else of the backup.
     tables: View,
     current: CurrentRevision,
-    /// The last record after the backup, with the number that it had in the input.
+    /// The original position of the last replayed record.
     last: Option<Position>,
-    /// The highest time of a revision after the backup.
+    /// The latest timestamp among the replayed revisions.
     time_ms: u64,
 }
 
-/// The revision that is being written. Its records are numbered again without the excluded ones, and the first that
-/// remains gets the provenance.
+/// The revision being written. Its records are renumbered after exclusions, and the first one carries the provenance.
 #[derive(Default)]
 struct CurrentRevision {
     revision: Revision,

@@ -4,7 +4,7 @@ use almadia_disk::{Disk, DiskError};
 
 use super::names::RESERVE;
 
-/// The reserve is never more than the volume's size divided by this (2 %).
+/// Limits the reserve to 1/N of the volume (2%).
 const VOLUME_SHARE: u64 = 50;
 
 /// The reserve is created only if this multiple of its size is free, so that it cannot fill the volume itself.
@@ -12,7 +12,7 @@ const FREE_TIMES_MIN: u64 = 4;
 
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Makes the reserve if it is missing and there is space. A failure is ignored: the store works without it.
+/// Creates the reserve file if it is missing and space allows. Errors are ignored, because the reserve is optional.
 pub(super) fn keep(disk: &dyn Disk, bytes_max: u64) {
     if bytes_max == 0 {
         return;

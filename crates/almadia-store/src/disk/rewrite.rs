@@ -27,10 +27,10 @@ pub(super) struct Rewrite {
     done: usize,
     reading: Option<SegmentReader>,
     batch: Batch,
-    /// The compacted revision when it began: the rewrite drops every record that was dead then.
+    /// The compacted revision at the start of the rewrite. All records that were dead at that point are dropped.
     compacted: i64,
-    /// Tombstones up to this revision are no longer needed: older segments no longer hold what they hid, and this rewrite drops the rest.
-    /// Below the compacted revision, because a watch can still see the tombstones of that revision itself.
+    /// Tombstones up to this revision can be dropped, because the records they hid are gone or removed by this rewrite.
+    /// It is below the compacted revision, whose tombstones are still visible to watches.
     tombstones_to: i64,
 }
 
@@ -85,7 +85,7 @@ impl Rewrite {
         write().inspect_err(|_| self.batch.abandon(disk))
     }
 
-    /// Copies the next block's records that are still needed; false when there is no next block.
+    /// Copies the needed records of the next block. Returns false if no blocks remain.
     fn step(
         &mut self,
         disk: &dyn Disk,

@@ -11,7 +11,7 @@
 use super::fields::{Fields, put_i64, put_u32, put_u64};
 use super::names;
 
-/// The first and last bytes of a segment.
+/// The signature at the start and end of a segment.
 pub(super) const MAGIC: &[u8; 8] = b"ALMA-seg";
 
 /// The format of a segment with provenance. This release reads it and all earlier ones.
@@ -32,10 +32,10 @@ const FOOTER_FIXED_BYTES: usize = 56;
 /// A manifest's description of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentInfo {
-    /// The lowest and the highest revision in it. Segments of one manifest ascend and do not overlap.
+    /// The segment's revision range. The segments of a manifest are sorted and do not overlap.
     pub(super) first: i64,
     pub(super) last: i64,
-    /// Unique among all segments that this member ever had.
+    /// A segment ID that this member never reuses.
     pub(super) generation: u64,
     /// The file's length.
     pub(super) bytes: u64,
@@ -57,12 +57,12 @@ impl SegmentInfo {
     }
 }
 
-/// Counts of a segment's records.
+/// Record counts and sizes for a segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     pub(super) records: u64,
-    /// Bytes of the records before compression. Provenance is not counted, because the index, with which the garbage
-    /// collection compares this number, does not know its size.
+    /// Uncompressed size of the records. Excludes provenance, because garbage collection compares this value with the
+    /// index, which does not track provenance size.
     pub(super) raw_bytes: u64,
     /// Number and size of the records that are tombstones.
     pub(super) tombstones: u64,
@@ -92,19 +92,19 @@ impl Counts {
     }
 }
 
-/// Any bytes followed by their own CRC32C have the same CRC32C: the whole-file checksum in a manifest would be one constant for all
-/// segments, and would distinguish none. So it is stored masked, as LevelDB does.
+/// Masks a checksum for storage, as LevelDB does. The CRC32C of any data followed by its own CRC32C is a constant, so
+/// without masking all segments would have the same whole-file checksum in the manifest.
 fn mask(checksum: u32) -> u32 {
     checksum.rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
-/// The data after the blocks.
+/// The segment metadata that follows the blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Footer {
     pub(super) first: i64,
     pub(super) last: i64,
     pub(super) counts: Counts,
-    /// Ascending; the first is [`HEADER_BYTES`].
+    /// Block offsets in ascending order, starting with [`HEADER_BYTES`].
     pub(super) offsets: Vec<u64>,
 }
 
@@ -167,7 +167,7 @@ impl Footer {
     }
 }
 
-/// The end of a segment.
+/// The fixed-size trailer of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Tail {
     pub(super) footer_len: u32,

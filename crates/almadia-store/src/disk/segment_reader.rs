@@ -1,4 +1,4 @@
-//! Reads a segment and checks every length before use and every byte by a checksum.
+//! Reads a segment, validating all lengths and checksums.
 
 use almadia_command::planted::{Bug, planted};
 use almadia_disk::{Disk, DiskFile};
@@ -20,20 +20,20 @@ pub(super) struct SegmentReader {
     info: SegmentInfo,
     footer: Footer,
     footer_start: u64,
-    /// CRC32C of footer and tail, for the checksum of the whole.
+    /// CRC32C of the footer and tail, used to compute the whole-file checksum.
     end_checksum: u32,
-    /// The blocks that were read so far, their checksum, the number of their records and the last of those.
+    /// Read progress: the blocks read so far, their checksum, the record count and the last record.
     blocks: Vec<BlockLocation>,
     checksum: u32,
     records: u64,
     last: Option<(i64, u32)>,
-    /// Reused for each block.
+    /// A read buffer, reused for each block.
     stored: Vec<u8>,
     raw: Vec<u8>,
 }
 
 impl SegmentReader {
-    /// Opens the segment that a manifest names and reads its footer.
+    /// Opens a segment and reads its footer.
     pub(super) fn open(disk: &dyn Disk, info: &SegmentInfo) -> Result<Self, StorageError> {
         let name = info.name();
         let file = open_whole(disk, &name, info.bytes)?;
@@ -188,7 +188,6 @@ pub(super) fn verify_file(disk: &dyn Disk, name: &str, info: &SegmentInfo) -> Re
     }
 }
 
-/// Whether a checksum differs from the expected one.
 pub(super) fn differs(found: u32, wanted: u32) -> bool {
     found != wanted && !planted(Bug::ChecksumIgnored)
 }

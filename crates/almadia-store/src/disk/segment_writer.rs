@@ -16,7 +16,7 @@ const BLOCKS_PER_WRITE: usize = 16;
 pub(super) struct SegmentWriter {
     file: Box<dyn DiskFile>,
     generation: u64,
-    /// The file's length so far, and the checksum of all of it.
+    /// The current file length and running checksum.
     end: u64,
     checksum: u32,
     /// The oldest format that can hold the records so far.
@@ -26,7 +26,7 @@ pub(super) struct SegmentWriter {
     blocks: Vec<BlockLocation>,
     raw: Vec<u8>,
     block_bytes: usize,
-    /// Closed blocks that follow `end`.
+    /// Finished blocks that are buffered for writing at `end`.
     unwritten: Vec<u8>,
     maker: BlockEncoder,
 }
@@ -89,7 +89,7 @@ impl SegmentWriter {
         }
     }
 
-    /// Bytes in the file so far, plus those that wait to be written.
+    /// Returns the segment's current size, including buffered data.
     pub(super) fn len_bytes(&self) -> u64 {
         self.end + (self.unwritten.len() + self.raw.len()) as u64
     }
@@ -99,8 +99,8 @@ impl SegmentWriter {
         self.last.map(|place| place.0)
     }
 
-    /// Completes the file, syncs it and gives it its final name; the caller must still sync the directory. After an error no file remains
-    /// that could count as a segment.
+    /// Completes the file, syncs it and gives it its final name; the caller must still sync the directory. After an
+    /// error no file remains that could be mistaken for a segment.
     pub(super) fn finish(mut self, disk: &dyn Disk, clean_to: i64) -> Result<Arc<OpenSegment>, DiskError> {
         let info = self.complete(clean_to);
         let named = info.and_then(|info| {

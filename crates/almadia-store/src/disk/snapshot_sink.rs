@@ -33,24 +33,24 @@ pub struct SnapshotSink {
     is_resumable: bool,
 }
 
-/// A snapshot does not fit into the volume beside the current state.
+/// Indicates that the volume cannot hold a snapshot in addition to the current state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SpaceShortage {
     /// Total size of the snapshot's files.
     pub snapshot_bytes: u64,
-    /// The bytes of the largest snapshot that would fit.
+    /// Size of the largest snapshot that would fit.
     pub available_bytes: u64,
 }
 
-/// The progress of one file.
+/// The transfer progress of one file.
 #[derive(Debug, Default)]
 struct IncomingFile {
     file: Option<Box<dyn DiskFile>>,
     bytes: u64,
     /// The checksum of the bytes received so far.
     checksum: u32,
-    /// An earlier attempt completed the file, and this one has not read it.
+    /// Whether an earlier attempt completed the file and this attempt has not verified it yet.
     is_unverified: bool,
 }
 
@@ -105,7 +105,7 @@ impl SnapshotSink {
         remove_incoming(self.disk.as_ref(), &adopted)
     }
 
-    /// Whether the volume is too small for the rest of the snapshot; `None` also when it does not report its space.
+    /// Returns the shortage if the rest of the snapshot does not fit, or `None` if it fits or free space is unknown.
     pub fn shortage(&self) -> Option<SpaceShortage> {
         let space = self.disk.space().ok().filter(|space| space.total_bytes > 0)?;
         let sum = |bytes: &mut dyn Iterator<Item = u64>| bytes.fold(0, u64::saturating_add);
@@ -252,7 +252,7 @@ impl SnapshotSink {
 }
 
 impl Drop for SnapshotSink {
-    /// If removing fails, the next open removes the files.
+    /// Removes the received files unless the sink is resumable. If that fails, the next open removes them.
     fn drop(&mut self) {
         self.arriving.clear();
         if !self.is_resumable {
@@ -286,7 +286,7 @@ impl DiskStore {
         Ok(sink)
     }
 
-    /// Removes the files of an interrupted transfer once the state here has reached its snapshot. If that fails, the next open does it.
+    /// Removes an interrupted transfer's files once the local state has caught up. The next open retries on failure.
     pub(super) fn discard_obsolete_incoming(&mut self) {
         if self
             .incoming
@@ -343,7 +343,7 @@ impl DiskStore {
         Ok(())
     }
 
-    /// The state before a snapshot cannot be a fallback: the log between the two is missing here.
+    /// Drops the previous manifest. It is no fallback after a snapshot, because the log entries in between are missing.
     fn forget_previous(&mut self) {
         let dropped = self.previous.take();
         self.prune(dropped);

@@ -1,4 +1,4 @@
-//! Lists the files of a snapshot and keeps them while a peer receives them.
+//! Lists the files of a snapshot and pins them during a transfer.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -35,16 +35,16 @@ pub struct SnapshotSource {
     files: Vec<SnapshotFile>,
     /// One pin for each entry of `files`.
     pins: Vec<Pin>,
-    /// The checksum of the file that is being read, so far.
+    /// The running checksum of the file being read.
     summed: Mutex<RunningChecksum>,
 }
 
 /// Keeps a segment readable after the disk store has removed it.
 #[derive(Debug)]
 struct Pin {
-    /// A hard link, which needs no descriptor; or the segment's own name if `open` is set.
+    /// The name of a hard link, which needs no file descriptor, or of the segment itself if `open` is set.
     name: String,
-    /// The segment, on a volume without hard links.
+    /// An open handle to the segment, used if the volume does not support hard links.
     open: Option<Box<dyn DiskFile>>,
 }
 
@@ -120,7 +120,7 @@ impl SnapshotSource {
         &self.files
     }
 
-    /// Bytes of all files.
+    /// Returns the total size of all files.
     pub fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.bytes).sum()
     }
@@ -162,7 +162,7 @@ impl SnapshotSource {
         Ok(bytes.into())
     }
 
-    /// The checksum of the file up to the end of `bytes`, if the caller read all of it in order.
+    /// Updates and returns the running checksum, or `None` if the file was not read sequentially.
     fn sum_up(&self, file: usize, offset: u64, bytes: &[u8]) -> Option<u32> {
         let mut summed = self.summed.lock().unwrap_or_else(PoisonError::into_inner);
         if offset == 0 {

@@ -9,22 +9,22 @@ use crate::record::{Position, Record, end_of};
 use std::hint::black_box;
 use triomphe::Arc;
 
-/// Memory of a history without its versions.
+/// Fixed memory overhead of a key's history.
 const HISTORY_BYTES: usize = 88;
 
-/// Invariant: a key with an evicted newest version has no record in its history.
+/// The shared part of a leaf. Invariant: if a key's newest version is evicted, so are all its older versions.
 #[derive(Clone, Default)]
 pub(super) struct Base {
     pub(super) rows: Rows,
-    /// The newest record of each key. Where there is none, the row has its metadata.
+    /// The newest record of each key. For an evicted record, the key's row stores the metadata.
     newest: Column<Record>,
     older: Column<Arc<History>>,
-    /// Bit `i` is set if key `i` has exactly one older version, whose metadata is in its row; it has no history then. So deleting an
-    /// evicted key allocates only its tombstone, which matters when a lease takes a million keys with it.
+    /// Bit `i` is set if key `i` has exactly one older version, stored in its row instead of a history. Deleting an
+    /// evicted key then allocates only a tombstone, which matters when revoking a lease with a million keys.
     inline: u64,
 }
 
-/// An optional item for each key. It ends with its last item, so it takes no memory without any.
+/// An optional item per key. Trailing empty slots are not stored, so an empty column allocates nothing.
 #[derive(Clone)]
 struct Column<T>(Vec<Option<T>>);
 
@@ -80,7 +80,7 @@ impl Base {
         black_box(self.older.items().fold(0, |all, history| all ^ history.touch()));
     }
 
-    /// Approximate memory, without records and the versions in histories. The allocator rounds up by about an eighth.
+    /// Estimates memory usage, excluding records and older versions. Allocator overhead is about an eighth.
     pub(super) fn bytes(&self) -> usize {
         let columns = size_of::<usize>() * (self.newest.0.len() + self.older.0.len());
         (self.rows.bytes() + columns) * 9 / 8 + HISTORY_BYTES * self.older.items().count()

@@ -4,7 +4,7 @@ use super::leaf::Leaf;
 use super::node::{Inner, Node, Prefetch};
 use super::{EntryRef, Span};
 
-/// A position in the tree: the path down, and a slot in a leaf.
+/// A position in the tree: the path from the root and a slot in a leaf.
 #[derive(Clone)]
 struct TreePosition<'a> {
     /// Each inner node on the path with the chosen child, from the root on.
@@ -16,7 +16,7 @@ struct TreePosition<'a> {
 }
 
 impl<'a> TreePosition<'a> {
-    /// The entry at `position`, which exists.
+    /// Seeks to the entry at `position`, which must exist.
     fn select(root: &'a Node, mut position: u64, looks_back: bool) -> Self {
         let mut way = Vec::new();
         let mut node = root;
@@ -44,7 +44,7 @@ impl<'a> TreePosition<'a> {
         self.leaf.entry(self.slot)
     }
 
-    /// Goes to the first slot of the next leaf, if there is one.
+    /// Moves to the first slot of the next leaf, if there is one.
     fn next_leaf(&mut self) {
         while let Some((inner, child)) = self.way.pop() {
             if child + 1 < inner.len() {
@@ -57,7 +57,7 @@ impl<'a> TreePosition<'a> {
         }
     }
 
-    /// Goes to the last slot of the leaf before, if there is one.
+    /// Moves to the last slot of the previous leaf, if there is one.
     fn previous_leaf(&mut self) {
         while let Some((inner, child)) = self.way.pop() {
             if child > 0 {
@@ -95,7 +95,7 @@ impl<'a> TreePosition<'a> {
     }
 }
 
-/// Entries in key order.
+/// An iterator over entries in key order.
 pub(crate) struct Forward<'a> {
     /// `None` when there are no entries. Points at the next entry to return, or one past the end of its leaf.
     place: Option<TreePosition<'a>>,
@@ -127,7 +127,7 @@ impl<'a> Iterator for Forward<'a> {
     }
 }
 
-/// Entries in reverse key order.
+/// An iterator over entries in reverse key order.
 pub(crate) struct ReverseIter<'a> {
     /// `None` when there are no entries. Points at the next entry to return.
     place: Option<TreePosition<'a>>,

@@ -10,7 +10,7 @@ use triomphe::Arc;
 pub(super) type MakeTombstone<'a> = dyn FnMut(&Record) -> (Record, UsageChange) + 'a;
 
 impl Index {
-    /// Deletes the live keys of a span, in key order. The span must come from this very index.
+    /// Deletes the live keys of a span, in key order. The span must come from this index.
     pub(crate) fn delete_span(&mut self, span: Span, mut make: impl FnMut(&Record) -> (Record, UsageChange)) {
         if span.inside.live == 0 {
             return;
@@ -25,7 +25,7 @@ impl Index {
     }
 }
 
-/// `entries` are positions within `node`. Returns the growth of the leaves.
+/// Deletes the live keys at positions `entries` within `node`. Returns the change in leaf memory usage.
 fn delete(node: &mut Node, entries: Range<u64>, make: &mut MakeTombstone<'_>) -> i64 {
     let inner = match node {
         Node::Leaf(leaf) => {

@@ -1,4 +1,4 @@
-//! Reads the versions of one key, wherever its leaf keeps them.
+//! Provides access to all versions of one key in a leaf.
 
 use super::leaf::Leaf;
 use super::version::Version;
@@ -24,7 +24,7 @@ impl<'a> EntryRef<'a> {
         self.leaf.newest(self.slot)
     }
 
-    /// The version that a read sees: at a revision, or (`None`) the newest. `None` when the key does not exist then.
+    /// Returns the version visible at `revision` (by default the latest), or `None` if the key did not exist.
     #[inline]
     pub(crate) fn version_at(self, revision: Option<Revision>) -> Option<Version<'a>> {
         let seen = match revision {
@@ -49,7 +49,7 @@ impl<'a> EntryRef<'a> {
         })
     }
 
-    /// The record of one of these versions, or its stub.
+    /// Returns the record for `version`, or a stub if it is evicted.
     #[inline]
     pub(crate) fn record(self, version: Version<'a>) -> Cow<'a, Record> {
         match version {

@@ -7,8 +7,8 @@ use crate::sequence::Sequence;
 use almadia_command::Revision;
 use triomphe::{Arc, ThinArc};
 
-/// Up to this many records, a copy is cheaper than a tree. A key with more older versions gets a shared sequence, so that a put to a
-/// frequently written key does not copy all of them.
+/// Maximum number of records stored in a flat list, which is cheap to copy. Longer histories use a shared sequence, so
+/// that a put to a frequently written key does not copy all of its versions.
 const FEW_MAX: usize = 16;
 
 /// Target chunk size, about 60 versions. A search unpacks one chunk.
@@ -49,7 +49,7 @@ impl History {
         self.bytes
     }
 
-    /// Adds a record that is newer than all versions here.
+    /// Appends a record, which must be newer than all existing versions.
     pub(super) fn push(&mut self, record: Record) {
         self.account(Version::Resident(&record));
         self.resident.push(record);
@@ -63,7 +63,7 @@ impl History {
         self.push(record);
     }
 
-    /// Adds versions that are newer than all evicted ones, and older than all records.
+    /// Appends evicted versions, which must be newer than all evicted ones and older than all resident ones.
     pub(super) fn push_evicted(&mut self, versions: impl IntoIterator<Item = Metadata>) {
         let (mut bytes, mut before) = (Vec::with_capacity(2 * CHUNK_BYTES), Metadata::default());
         if let Some(open) = &self.open {
@@ -115,7 +115,7 @@ impl History {
         }
     }
 
-    /// Counts a version that is added. No version has an encoded length of 0.
+    /// Updates the statistics for an added version. Relies on encoded lengths being nonzero.
     fn account(&mut self, version: Version<'_>) {
         self.oldest = match self.bytes {
             0 => version.revision(),
@@ -145,7 +145,7 @@ impl History {
         self.oldest = self.first_position().unwrap_or_default().0;
     }
 
-    /// Keeps only the metadata of the records before `end`.
+    /// Evicts the records before `end`, keeping only their metadata.
     pub(super) fn evict_before(&mut self, end: Position, freed: &mut SweepStats) {
         let records = self.resident.take_before(end);
         records.iter().for_each(|record| freed.note_evicted(record));

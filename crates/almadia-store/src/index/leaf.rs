@@ -25,26 +25,26 @@ pub(super) const LEAF_MAX: usize = 32;
 /// word.
 const FRESH_MAX: usize = 8;
 
-/// Memory of a leaf and its base without their contents, with its share of the inner nodes.
+/// Fixed memory overhead of a leaf and its base, including its share of the inner nodes.
 const LEAF_BYTES: usize = 330;
 
 /// A word with the empty-slot marker in every byte.
 const NO_SLOTS: u64 = u64::MAX;
 
-/// Keys in ascending order. Empty only as the root of an empty index.
+/// A leaf node with sorted keys. Only the root of an empty index can be an empty leaf.
 #[derive(Clone)]
 pub(super) struct Leaf {
     base: Arc<Base>,
     /// Bit `i` is set if the newest version of key `i` is not a tombstone.
     live: u64,
-    /// Versions since the base was made, in order.
+    /// Versions added since the base was last rebuilt, oldest first.
     fresh: Slots<Record, FRESH_MAX>,
     /// The key of each fresh version: byte `i` is the slot of fresh version `i`.
     slots: u64,
     /// See [`Leaf::bytes`].
     bytes: u32,
     holds: SweepFlags,
-    /// See [`Usage`]. Its number of keys follows from `live`.
+    /// See [`Usage`]. The key count is derived from `live`.
     live_bytes: u64,
     history_bytes: u64,
 }
@@ -71,7 +71,7 @@ impl Leaf {
         }
     }
 
-    /// Approximate memory, without records and the versions in histories; 0 without keys.
+    /// Estimates memory usage, excluding records and older versions. Returns 0 for an empty leaf.
     pub(super) fn bytes(&self) -> i64 {
         self.bytes.into()
     }
@@ -121,7 +121,6 @@ impl Leaf {
         self.base.touch_history();
     }
 
-    /// Returns the number of keys.
     pub(super) fn len(&self) -> usize {
         self.base.rows.len()
     }
@@ -130,7 +129,7 @@ impl Leaf {
         self.len() == LEAF_MAX
     }
 
-    /// The slot of `key`, or the one at which to insert it.
+    /// Returns `Ok` with the slot of `key`, or `Err` with its insertion point.
     pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         self.base.rows.find(key)
     }
@@ -139,7 +138,6 @@ impl Leaf {
         self.base.rows.key(slot)
     }
 
-    /// The newest version of a key.
     #[inline]
     pub(super) fn newest(&self, slot: usize) -> Version<'_> {
         self.fresh_of(slot)
@@ -221,7 +219,7 @@ impl Leaf {
         self.measure();
     }
 
-    /// Makes a new base that includes the fresh versions.
+    /// Rebuilds the base, merging in the fresh versions.
     fn renew(&mut self) -> &mut Base {
         let base = Arc::make_mut(&mut self.base);
         let fresh = std::mem::replace(&mut self.fresh, Slots::new());
@@ -257,7 +255,7 @@ impl Leaf {
         self.live = self.live & below(slot) | ((self.live >> 1) & !below(slot));
     }
 
-    /// Drops and evicts what `trim` allows.
+    /// Drops compacted versions and evicts records as specified by `trim`.
     pub(super) fn trim(&mut self, trim: Trim, freed: &mut SweepStats) {
         self.touch();
         let freed_before = freed.bytes;
@@ -302,7 +300,7 @@ impl Leaf {
     }
 }
 
-/// The bits below `slot`. A leaf holds fewer keys than a word has bits.
+/// Returns a mask of the bits below `slot`, which is always less than 64.
 pub(super) fn below(slot: usize) -> u64 {
     const { assert!(LEAF_MAX < 64) };
     (1 << slot) - 1

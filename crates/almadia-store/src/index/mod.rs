@@ -40,12 +40,12 @@ pub(crate) use sweep::{SweepFlags, Trim};
 pub(crate) use usage::{UsageChange, UsageSink};
 pub(crate) use version::Version;
 
-/// Counts of a part of the index.
+/// Total and live key counts for a range of the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// Keys with at least one version, deleted ones included.
+    /// Number of keys with at least one version, including deleted keys.
     pub(crate) entries: u64,
-    /// Keys that exist now: their newest version is not a tombstone.
+    /// Number of keys whose newest version is not a tombstone.
     pub(crate) live: u64,
 }
 
@@ -77,12 +77,12 @@ impl Sub for Counts {
     }
 }
 
-/// A run of entries.
+/// A contiguous range of index entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
-    /// Entries before the run.
+    /// Number of entries before the span.
     first: u64,
-    /// The counts of the entries in the run.
+    /// Key counts within the span.
     pub(crate) inside: Counts,
 }
 
@@ -108,17 +108,17 @@ impl Default for Index {
 }
 
 impl Index {
-    /// The counts of the whole index.
+    /// Returns the key counts of the whole index.
     pub(crate) fn total(&self) -> Counts {
         self.total
     }
 
-    /// Approximate memory, without records and the versions in histories.
+    /// Estimates memory usage, excluding records and older versions.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.cast_unsigned()
     }
 
-    /// Approximate memory of the records that are not evicted.
+    /// Estimates the memory used by resident records.
     pub(crate) fn record_bytes(&self) -> u64 {
         self.record_bytes
     }
@@ -134,7 +134,7 @@ impl Index {
         }
     }
 
-    /// The counts of everything before `key`.
+    /// Counts the keys that sort before `key`.
     pub(crate) fn rank(&self, key: &[u8]) -> Counts {
         let mut before = Counts::default();
         let mut node = &self.root;
@@ -153,7 +153,7 @@ impl Index {
         }
     }
 
-    /// The position and the counts of the entries within `bounds`.
+    /// Returns the span of the entries within `bounds`.
     pub(crate) fn span(&self, bounds: Bounds<'_>) -> Span {
         let first = self.rank(bounds.start);
         let past = match bounds.end {
@@ -191,7 +191,7 @@ impl Index {
         ReverseIter::new(&self.root, span, false)
     }
 
-    /// The versions that a read of `bounds` sees, in key order.
+    /// Iterates over the visible versions within `bounds`, in key order.
     pub(crate) fn seen(
         &self,
         bounds: Bounds<'_>,

@@ -1,4 +1,4 @@
-//! Defines the nodes of the tree and the operations on inner ones.
+//! Defines the B+tree nodes and the operations on inner nodes.
 
 use super::leaf::Leaf;
 use super::separators::Separators;
@@ -202,7 +202,7 @@ impl Inner {
         (self.children.remove(at), separator)
     }
 
-    /// Removes the children from `at` on, with the key that separates them from those that stay.
+    /// Splits off the children starting at `at`. Returns the separator key and the new node.
     pub(super) fn split_off(&mut self, at: usize) -> (Vec<u8>, Self) {
         let (middle, separators) = Arc::make_mut(&mut self.separators).split_at(at - 1);
         let children = self.children.split_off(at);

@@ -10,13 +10,13 @@ use super::version::Metadata;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 use std::cmp::Ordering;
 
-/// Ascending keys. A row has no metadata until its record is evicted for the first time.
+/// Packed rows in key order. A row has no metadata until its record is first evicted.
 #[derive(Clone, Default)]
 pub(crate) struct Rows {
     bytes: Vec<u8>,
     prefix_len: u32,
     len: u32,
-    /// The bytes of the last row. Keys often arrive in ascending order, and a search then reads only that row.
+    /// Size of the last row. Keys are often inserted in ascending order, in which case a search reads only that row.
     last_bytes: usize,
 }
 
@@ -74,7 +74,7 @@ impl Rows {
         self.bytes.len()
     }
 
-    /// The slot of `key`, or the one at which to insert it.
+    /// Returns `Ok` with the slot of `key`, or `Err` with its insertion point.
     pub(crate) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let Some(sought) = key.strip_prefix(self.prefix()) else {
             return Err(if key < self.prefix() { 0 } else { self.len() });

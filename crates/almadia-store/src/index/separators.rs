@@ -3,7 +3,7 @@
 use super::node::INNER_MAX;
 use super::rows::shared;
 
-/// Ascending keys. Key `i` is above every key of child `i` and not above any key of child `i + 1`.
+/// Sorted separator keys. Separator `i` is > every key of child `i` and <= every key of child `i + 1`.
 #[derive(Clone, Default)]
 pub(super) struct Separators {
     bytes: Vec<u8>,
@@ -24,7 +24,7 @@ impl Separators {
         &self.bytes[start..self.ends[at] as usize]
     }
 
-    /// The child with the range that contains `key`.
+    /// Returns the index of the child whose range contains `key`.
     pub(super) fn child_of(&self, key: &[u8]) -> usize {
         let prefix = &self.bytes[..self.prefix_len];
         let Some(suffix) = key.strip_prefix(prefix) else {
@@ -89,7 +89,7 @@ impl Separators {
         (middle, right)
     }
 
-    /// Adds `between` and then everything of `right`.
+    /// Appends `between`, followed by all separators of `right`.
     pub(super) fn append(&mut self, between: &[u8], right: &Self) {
         self.push(between);
         for at in 0..right.len() {
@@ -98,7 +98,7 @@ impl Separators {
     }
 }
 
-/// The first eight bytes, padded with zeros. Of two keys, the one with the lower head is the lower one.
+/// Returns the first eight bytes, zero-padded, as an integer. A smaller head implies a smaller key.
 fn head(key: &[u8]) -> u64 {
     match key.first_chunk() {
         Some(bytes) => u64::from_be_bytes(*bytes),
@@ -106,7 +106,7 @@ fn head(key: &[u8]) -> u64 {
     }
 }
 
-/// The shortest key that is above `left` and not above `right`, given that `left < right`.
+/// Returns the shortest key such that `left < key <= right`. Requires `left < right`.
 pub(super) fn between<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
     assert!(left < right, "keys in a leaf ascend");
     &right[..=shared(left, right).len()]
@@ -149,7 +149,7 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// Mostly zeros, so that keys share prefixes and heads, and end where the padding begins.
+        /// Uses keys of mostly zero bytes, which share prefixes and heads and are hard to tell from padding.
         #[test]
         fn search_matches_full_key_comparison(
             keys in proptest::collection::btree_set("\0{0,10}[\0a]{0,3}", 0..INNER_MAX),

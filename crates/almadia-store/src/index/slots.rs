@@ -1,9 +1,9 @@
 //! Stores up to `N` items inline, without allocating.
 
-/// A short vector of fixed capacity. It never allocates; going past the capacity is a bug.
+/// A fixed-capacity inline vector. Exceeding the capacity is a bug.
 #[derive(Clone)]
 pub(super) struct Slots<T, const N: usize> {
-    /// `Some` below `len`, `None` from there on.
+    /// The first `len` items are `Some`, and the rest are `None`.
     items: [Option<T>; N],
     len: usize,
 }

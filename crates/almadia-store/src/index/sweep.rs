@@ -1,6 +1,6 @@
 //! Sweeps the leaves: drops compacted versions, and evicts records that are on disk.
 //!
-//! Each inner node knows what its children hold, so a sweep visits only the leaves that may have work, and copies each once.
+//! Inner nodes keep flags for each child, so a sweep visits only leaves that may need work, and copies each once.
 
 use super::Index;
 use super::leaf::{LEAF_MAX, Leaf};
@@ -11,7 +11,7 @@ use almadia_command::Revision;
 use std::ops::BitOr;
 use triomphe::Arc;
 
-/// The effort of copying a leaf; dropping or evicting a record is 1.
+/// Cost of copying a leaf, relative to a cost of 1 for dropping or evicting a record.
 const LEAF_EFFORT: u64 = 8;
 
 /// Flags for the kinds of sweepable data that a subtree may contain. Writes set flags, and a sweep recomputes them.
@@ -23,7 +23,7 @@ impl SweepFlags {
     pub(crate) const HISTORY: Self = Self(1);
     /// Resident records of superseded versions or tombstones.
     pub(crate) const SUPERSEDED: Self = Self(2);
-    /// Records of newest versions.
+    /// Resident records of current versions.
     pub(crate) const VALUES: Self = Self(4);
     pub(super) const ALL: Self = Self(7);
 
@@ -93,8 +93,8 @@ impl SweepStats {
 }
 
 impl Index {
-    /// Trims leaves from the key `from` on: at least one, and then until `effort_max` is spent. Returns the key to continue with; `None`
-    /// at the end.
+    /// Sweeps leaves starting at key `from` until `effort_max` is spent, always processing at least one. Returns the
+    /// key to resume at, or `None` when done.
     pub(crate) fn sweep(
         &mut self,
         from: &[u8],

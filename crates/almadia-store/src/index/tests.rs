@@ -111,7 +111,7 @@ fn versions(entry: EntryRef<'_>) -> impl Iterator<Item = Version<'_>> {
     entry.before(end_of(Revision(i64::MAX)))
 }
 
-/// The record as a segment would return it.
+/// Simulates loading the record from a segment.
 fn loaded(found: &Record) -> Record {
     let whole = record(found.key(), found.mod_revision().0, found.is_tombstone());
     assert!(found.is_stub_of(&whole), "{found:?}");
@@ -133,7 +133,7 @@ fn content(index: &Index) -> Model {
     entries(index).map(of_key).collect()
 }
 
-/// The simple model of a compaction; returns the number and the bytes of the dropped versions.
+/// Compacts the model. Returns the number and total size of the dropped versions.
 fn compact_model(model: &mut Model, compacted: Revision) -> (u64, u64) {
     let mut gone = Vec::new();
     model.retain(|_, all| {
@@ -261,7 +261,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..24)
 }
 
-/// Long and short keys with common prefixes, in an order that differs from that of the numbers.
+/// Generates long and short keys with common prefixes, whose sort order differs from the numeric order.
 fn name(number: u16) -> Vec<u8> {
     let swapped = (number % 64) * 64 + number / 64;
     let mut key = format!("/registry/kind/{swapped:04}").into_bytes();
@@ -331,7 +331,7 @@ proptest! {
 
 }
 
-/// A read at a revision finds the right one of many versions, however they are stored.
+/// Covers every storage representation of a long history.
 #[test]
 fn read_finds_correct_version_at_each_revision() {
     let mut index = Index::default();
@@ -356,7 +356,7 @@ fn read_finds_correct_version_at_each_revision() {
     }
 }
 
-/// The length of an evicted value follows from the length of its record, also where the length prefix gets longer.
+/// An evicted value's length is derived from its record's length, including at varint size boundaries.
 #[test]
 fn eviction_does_not_change_the_live_bytes() {
     for (value_len, main) in [0, 1, 126, 127, 128, 129, 16_383, 16_384, 1 << 21]
@@ -393,9 +393,9 @@ fn ascending_inserts_fill_leaves() {
     assert!(leaves(&index.root).len() <= 10_000_usize.div_ceil(leaf::LEAF_MAX) + 1);
 }
 
-/// The fresh versions of each slot are found, in any mixture and any number.
+/// Covers any number and interleaving of fresh versions.
 #[test]
-fn fresh_versions_are_found_by_their_slot() {
+fn leaf_finds_unmerged_versions_by_slot() {
     let mut index = Index::default();
     let keys: Vec<Vec<u8>> = (0..leaf::LEAF_MAX as u16).map(name).collect();
     let mut model = Model::new();

@@ -12,7 +12,7 @@ use triomphe::Arc;
 pub(crate) struct Upserted {
     /// The new version.
     pub(crate) record: Record,
-    /// The newest version before it, which may be a tombstone or a stub.
+    /// The previous version, which may be a tombstone or a stub.
     pub(crate) previous: Option<Record>,
     /// The effect on the usage of the key's prefixes.
     pub(crate) change: UsageChange,
@@ -26,7 +26,7 @@ pub(crate) struct Upserted {
 type Split = Option<(Vec<u8>, Node)>;
 
 impl Index {
-    /// Adds a new newest version of `key`. `make` receives the current one and must return a record of that key.
+    /// Adds a version of `key`. `make` receives the current version and must return a record for the same key.
     pub(crate) fn upsert(&mut self, key: &[u8], make: impl FnOnce(Option<&Record>) -> Record) -> Upserted {
         let (done, split) = upsert(&mut self.root, key, make);
         self.total = self.total + entries_after(&done) - entries_before(&done);
@@ -113,7 +113,7 @@ fn upsert_in_leaf(
     (done, split)
 }
 
-/// Ascending keys would leave every leaf half full: an insertion at the very end keeps the left node whole.
+/// Chooses where to split. An insert at the end keeps the left node full, so sequential inserts waste no space.
 fn split_point(at: usize, max: usize) -> usize {
     if at == max { max } else { max / 2 }
 }

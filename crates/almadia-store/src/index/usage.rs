@@ -1,4 +1,4 @@
-//! Sums keys and bytes by prefix, from the sums in the nodes wherever possible.
+//! Computes key counts and sizes by prefix, using per-node aggregates where possible.
 
 use super::Index;
 use super::leaf::Leaf;
@@ -8,7 +8,7 @@ use super::version::Version;
 use crate::record::Record;
 use crate::usage::Usage;
 
-/// Receives the usage below a prefix in key order, in parts that are as large as it can accept.
+/// Receives the usage under a prefix in key order, aggregated into the largest groups that it accepts.
 pub(crate) trait UsageSink {
     /// Returns true if all keys that start with `common` can be added as a single group.
     fn accepts_all(&self, common: &[u8]) -> bool;
@@ -16,7 +16,7 @@ pub(crate) trait UsageSink {
     /// Returns true if a key's suffix can affect which group the key belongs to.
     fn distinguishes(&self, suffix: &[u8]) -> bool;
 
-    /// Adds one key, or all keys of a part that start with `key`.
+    /// Adds the usage of one key, or of a group of keys that start with `key`.
     fn add(&mut self, key: &[u8], usage: Usage);
 }
 
@@ -52,7 +52,7 @@ impl Usage {
     }
 }
 
-/// How a new version changes the usage of everything that contains its key.
+/// The usage delta that a new version causes for every prefix and node containing its key.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct UsageChange {
     /// The new version, and the previous one as history if it was live.
@@ -80,7 +80,7 @@ impl UsageChange {
 }
 
 impl Index {
-    /// The usage of the keys that start with `prefix`. Costs two descents.
+    /// Returns the usage of the keys that start with `prefix`, in two root-to-leaf traversals.
     pub(crate) fn usage(&self, prefix: &[u8]) -> Usage {
         let mut sum = Usage::default();
         self.visit_usage(prefix, &mut sum);
@@ -97,7 +97,7 @@ impl Index {
         walk.node(&self.root, &[], None);
     }
 
-    /// The key that holds byte number `offset`, if the live and history bytes of all keys are counted in key order.
+    /// Returns the key at which the cumulative live and history size, in key order, passes `offset`.
     pub(crate) fn key_at_byte(&self, mut offset: u64) -> Option<Vec<u8>> {
         let mut holds_offset = |usage: Usage| match offset.checked_sub(usage.bytes()) {
             Some(rest) => {

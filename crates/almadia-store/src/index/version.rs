@@ -55,7 +55,7 @@ impl Version<'_> {
         }
     }
 
-    /// The length of the key and the value, which quotas count. Unlike the encoded length, it does not grow with the revision.
+    /// Returns key plus value length, as charged to quotas. Unlike the encoded length, it ignores the revision.
     pub(crate) fn live_bytes(&self, key_len: usize) -> u64 {
         let value_len = match self {
             Self::Resident(record) if !record.is_stub() => record.value().len() as u64,
@@ -116,7 +116,7 @@ impl Metadata {
         Record::without_value(parts, self.encoded_len)
     }
 
-    /// Appends the differences from `before`: usually four to six bytes.
+    /// Appends this metadata, delta-encoded against `before`. This usually takes four to six bytes.
     pub(super) fn pack(&self, before: &Self, into: &mut Vec<u8>) {
         let follows =
             (self.create, self.version, self.lease) == before.successor(self.main, self.is_tombstone);
@@ -162,7 +162,7 @@ impl Metadata {
         }
     }
 
-    /// Create revision, version and lease of the next version, if that keeps the lease.
+    /// Predicts the create revision, version and lease of the next version, assuming an unchanged lease.
     fn successor(&self, main: i64, is_tombstone: bool) -> (i64, i64, i64) {
         match self.version {
             _ if is_tombstone => (0, 0, 0),

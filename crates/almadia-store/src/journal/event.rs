@@ -12,7 +12,7 @@ use bytes::Bytes;
 use prost::Message;
 use std::fmt;
 
-/// A change that made no revision, or the revocation of a lease.
+/// A state change that created no revision, or a lease revocation.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JournalEvent {
@@ -24,7 +24,7 @@ pub struct JournalEvent {
     pub provenance: Provenance,
     /// The event's category.
     pub kind: EventKind,
-    /// The event revoked a lease with keys, and so made `revision`. It is part of the state at that revision.
+    /// Whether the event created `revision` by revoking a lease with keys, and so is part of that revision.
     pub made_revision: bool,
     /// The encoding of the whole event. It may contain password hashes and the token secret.
     pub payload: Bytes,
@@ -36,9 +36,9 @@ pub struct JournalEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EventKind {
-    /// Users, roles, or whether access control is enabled.
+    /// Users or roles changed, or auth was enabled or disabled.
     Auth = 1,
-    /// The members of the cluster.
+    /// The cluster membership changed.
     Membership = 2,
     /// A lease was granted or revoked, or it expired.
     Lease = 3,
@@ -91,7 +91,7 @@ pub(crate) enum Content {
     Import(bool),
 }
 
-/// The change of one member, as the consensus layer describes it.
+/// A membership change for one member, as described by the consensus layer.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Membership {
     #[prost(fixed64, tag = "1")]
@@ -118,7 +118,7 @@ impl Content {
         }
     }
 
-    /// `None` for content that is not an event.
+    /// Returns the event category, or `None` if this content is not journaled.
     pub(crate) fn kind(&self) -> Option<EventKind> {
         Some(match self {
             Self::Auth(change) => change.kind.as_ref().map(|_| EventKind::Auth)?,
@@ -210,7 +210,7 @@ impl fmt::Debug for JournalEvent {
 }
 
 impl View {
-    /// Journals a change of the entry that was applied last, unless the cluster version has no journal.
+    /// Records an event for the last applied entry, if the cluster version supports the journal.
     pub(crate) fn record_event(&mut self, content: Content, provenance: &[u8], made_revision: bool) {
         if !self.cluster.has_history() {
             return;

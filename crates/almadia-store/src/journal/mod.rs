@@ -1,7 +1,7 @@
-//! Keeps the newest changes that make no revision, for audits and continuous backups.
+//! Records recent changes that create no revision, for auditing and continuous backups.
 //!
 //! The journal is replicated state: its bounds and its encoding may change only with the cluster version. Compaction
-//! does not affect it. Leases and compactions have a ring of their own, so that they never displace audit events.
+//! does not affect it. Leases and compactions use a separate ring buffer, so that they never displace audit events.
 
 mod description;
 mod event;
@@ -17,8 +17,8 @@ use prost::Message;
 use std::fmt;
 use std::sync::Arc;
 
-/// Beyond these sizes the oldest events of a ring are dropped: about 3,000 audit events and 10,000 others. Every
-/// manifest contains both rings.
+/// Size limits of the ring buffers: about 3,000 audit events and 10,000 others. The oldest events are dropped first.
+/// Every manifest contains both buffers.
 const AUDIT_BYTES_MAX: usize = 256 << 10;
 const ROUTINE_BYTES_MAX: usize = 512 << 10;
 
@@ -55,7 +55,7 @@ impl Journal {
         self.rings.dropped + 1
     }
 
-    /// The kept events from `sequence` on, in order. Before [`Journal::complete_from`] there are gaps.
+    /// Iterates over the retained events starting at `sequence`. There may be gaps before [`Journal::complete_from`].
     pub fn events_from(&self, sequence: u64) -> impl Iterator<Item = JournalEvent> {
         let decode = |payload: &Bytes| JournalEvent::decode(payload.clone());
         (self.payloads_from(sequence))
@@ -72,7 +72,7 @@ impl Journal {
         })
     }
 
-    /// Adds an event that is newer than all others. The newest event of a ring is kept whatever its size.
+    /// Appends an event. The newest event in a ring buffer is always retained, regardless of its size.
     fn push(&mut self, event: JournalEvent) {
         let rings = Arc::make_mut(&mut self.rings);
         let (ring, bytes_max) = match event.kind {
@@ -139,7 +139,7 @@ impl Table for Journal {
 }
 
 impl View {
-    /// The newest changes that made no revision. Empty below [`ClusterVersion::HISTORY`](almadia_command::ClusterVersion).
+    /// Returns the event journal. Empty below [`ClusterVersion::HISTORY`](almadia_command::ClusterVersion).
     pub fn journal(&self) -> &Journal {
         &self.journal
     }

@@ -1,6 +1,6 @@
 //! Stores which keys are attached to which lease.
 //!
-//! The sets clone in O(1) and change in O(log n), also with 100,000 keys on one lease.
+//! The sets clone in O(1) and change in O(log n), even with 100,000 keys on one lease.
 //!
 //! Keys are copied here, packed as in a leaf of the index. A reference to the record's bytes would keep an old value in memory after the
 //! key is put again, or would need an update here for each such put.
@@ -17,7 +17,7 @@ use triomphe::{Arc, ThinArc};
 /// Maximum number of keys per chunk. Each change searches and copies one chunk.
 const CHUNK_KEYS_MAX: usize = if cfg!(test) { 3 } else { 64 };
 
-/// The keys of every lease that has keys.
+/// The attached keys of each non-empty lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LeaseKeys {
     keys: OrdMap<LeaseId, HeldKeys>,
@@ -28,7 +28,7 @@ pub(super) struct LeaseKeys {
 pub(super) struct HeldKeys {
     /// The keys below the first bound of `rest`; may be empty.
     first: Arc<Chunk>,
-    /// Further chunks by their lower bound; none is empty.
+    /// The remaining chunks, keyed by lower bound. No chunk is empty.
     rest: OrdMap<HeldKey, Arc<Chunk>>,
     len: usize,
 }
@@ -36,7 +36,7 @@ pub(super) struct HeldKeys {
 #[derive(Clone, Default)]
 struct Chunk {
     rows: Rows,
-    /// The same keys unpacked, once a caller has borrowed them.
+    /// An unpacked copy of the keys, created when a caller first borrows them.
     lent: OnceLock<Box<[HeldKey]>>,
 }
 
@@ -170,7 +170,7 @@ impl HeldKey {
     }
 }
 
-/// Equal and ordered like its bytes: the header is the same for all.
+/// Equality and ordering match those of the bytes, because all headers are identical.
 impl Borrow<[u8]> for HeldKey {
     fn borrow(&self) -> &[u8] {
         self.bytes()

@@ -20,7 +20,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use prost::Message;
 
-/// etcd's longest TTL in seconds: 285 years.
+/// etcd's maximum TTL in seconds (285 years).
 const TTL_MAX: i64 = 9_000_000_000;
 
 /// The replicated state of a lease.
@@ -28,16 +28,16 @@ const TTL_MAX: i64 = 9_000_000_000;
 pub struct Lease {
     /// The granted TTL in seconds.
     pub ttl: i64,
-    /// Milliseconds that remained at the last checkpoint; 0 means the whole TTL. A new leader starts counting from here.
+    /// Remaining time at the last checkpoint, or 0 for the full TTL. A new leader resumes the countdown from it.
     pub remaining_ms: i64,
     /// The log index of the grant, which distinguishes leases that reuse an ID.
     pub granted: LogIndex,
 }
 
-/// A difference between two tables.
+/// A difference between two lease tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseChange {
-    /// A new lease, or another lease with the same id.
+    /// A lease was granted, possibly reusing the ID of an earlier one.
     Granted(LeaseId, Lease),
     /// A checkpoint changed the lease's remaining time.
     Noted(LeaseId, Lease),
@@ -47,8 +47,8 @@ pub enum LeaseChange {
 
 /// All leases. Cheap to clone.
 ///
-/// Leases and their keys are separate: the code that measures time compares tables, and must not see each change of a key. Every lease in
-/// `held` is in `leases`, and has a key.
+/// Keys are stored separately, because the expiry tracker diffs two tables and must not see key changes. Every lease in
+/// `held` is in `leases`, and has at least one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTable {
     leases: OrdMap<LeaseId, Lease>,
@@ -92,7 +92,7 @@ impl LeaseTable {
         self.held.copies(lease)
     }
 
-    /// The lowest key of a lease that is not below `from`.
+    /// Returns the lease's first key at or after `from`.
     pub(crate) fn first_key_from(&self, lease: LeaseId, from: &[u8]) -> Option<Vec<u8>> {
         self.held.first_from(lease, from)
     }
@@ -142,7 +142,7 @@ impl LeaseTable {
         self.attach(key, after);
     }
 
-    /// Adds a lease that holds keys during an import. It does not expire: until the import ends, the source decides that.
+    /// Adds a non-expiring placeholder lease for imported keys. The source controls expiry until the import ends.
     pub(crate) fn add_placeholder(&mut self, lease: LeaseId, granted: LogIndex) {
         if lease != LeaseId(0) && !self.contains(lease) {
             self.leases.insert(

@@ -30,7 +30,7 @@ fn note(term: u64, id: i64, remaining_ms: i64) -> Command {
     Kind::LeaseCheckpoint(LeaseCheckpoint { leases, term }).into()
 }
 
-/// A store to which commands are applied one after the other.
+/// A test store that applies commands sequentially.
 struct Run(Store);
 
 impl Run {
@@ -53,7 +53,6 @@ impl Run {
     }
 }
 
-/// The differences between tables contain leases only, no keys.
 #[test]
 fn changes_since_reports_only_lease_changes() {
     let mut run = Run::of([grant(1, 10), grant(2, 20)]);
@@ -93,7 +92,7 @@ fn changes_since_reports_only_lease_changes() {
     assert_eq!(back.len(), 3);
 }
 
-/// Measurements from the leader of an earlier term have no effect.
+/// Lease timing reported by the leader of an earlier term has no effect.
 #[test]
 fn commands_from_stale_term_are_rejected() {
     let mut run = Run::of([grant(1, 10), put("k", 1)]);
@@ -157,7 +156,6 @@ fn golden_bytes() {
     assert_eq!(LeaseTable::decode(Bytes::copy_from_slice(&golden)), Ok(table));
 }
 
-/// A key that is put again under the same lease changes nothing here.
 #[test]
 fn put_with_same_lease_leaves_table_unchanged() {
     let mut run = Run::of([grant(1, 10), put("k", 1)]);
@@ -196,7 +194,7 @@ proptest! {
     }
 }
 
-/// A leader's decision about a lease does not apply to a new lease with the same id, which a client may have granted meanwhile.
+/// A leader's command for an old lease must not affect a newly granted lease with the same ID.
 #[test]
 fn reused_id_identifies_a_new_lease() {
     let mut run = Run::of([grant(7, 10)]);

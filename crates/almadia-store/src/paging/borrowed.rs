@@ -18,7 +18,7 @@ pub(crate) struct Pinned {
     root: Node,
 }
 
-/// A binary tree that only grows; the bits of a record's number are its path.
+/// A node of an append-only binary tree. The bits of a record's index give its path from the root.
 #[derive(Default)]
 struct Node {
     record: OnceLock<Record>,
@@ -35,23 +35,23 @@ impl View {
     /// The newest version of `key`, if the key exists.
     ///
     /// # Panics
-    /// When it is evicted and cannot be read. [`View::range`] returns an error instead.
+    /// Panics if the record is evicted and unreadable. [`View::range`] returns an error instead.
     pub fn get(&self, key: &[u8]) -> Option<&Record> {
         Some(self.pin(self.load(self.newest(key)?)))
     }
 
-    /// As [`View::changes_after`]. It also has the compacted records that no checkpoint holds yet.
+    /// Like [`View::changes_after`], but also includes compacted records that are not yet checkpointed.
     ///
     /// # Panics
-    /// When an evicted record cannot be read.
+    /// Panics if an evicted record cannot be read.
     pub fn records_after(&self, revision: Revision) -> impl Iterator<Item = &Record> {
         self.changes_after(revision).map(|record| self.pin(record))
     }
 
-    /// As [`View::history`].
+    /// Like [`View::history`], but returns references.
     ///
     /// # Panics
-    /// When an evicted record cannot be read.
+    /// Panics if an evicted record cannot be read.
     pub fn versions(&self, key: &[u8], below: Option<Revision>) -> impl Iterator<Item = &Record> {
         self.history(key, below).map(|record| self.pin(record))
     }

@@ -1,6 +1,6 @@
-//! Reads evicted records: by their stubs, by position, or in the order of changes.
+//! Loads evicted records by stub, by position or in revision order.
 //!
-//! A record that cannot be read gives [`Refusal::Corrupt`], never other data.
+//! An unreadable record results in [`Refusal::Corrupt`], never in wrong data.
 
 use crate::bounds::Bounds;
 use crate::disk::Cursor;
@@ -12,7 +12,7 @@ use almadia_command::planted::{Bug, planted};
 use almadia_command::{Range, Revision};
 use std::borrow::Cow;
 
-/// Loading more records than this takes long even from the page cache, so it counts as waiting for the disk.
+/// Loading more records than this is treated as blocking I/O, because it is slow even from the page cache.
 const QUICK_RECORDS_MAX: usize = 64;
 
 impl View {
@@ -62,7 +62,7 @@ impl View {
         Ok(record)
     }
 
-    /// Replaces stubs by their records, in the order of the files: each block is read once, and the kernel reads ahead.
+    /// Replaces stubs with their records. Loads in file order, to read each block once and benefit from readahead.
     pub(crate) fn load_all<'a>(
         &self,
         records: impl IntoIterator<Item = &'a mut Record>,
@@ -95,7 +95,7 @@ impl View {
         }
     }
 
-    /// The records at these positions, for a peer that repairs a segment. Leaves out those that this store cannot read.
+    /// Returns the records at these positions for a peer's segment repair. Unreadable records are omitted.
     pub fn records_at(&self, positions: impl IntoIterator<Item = Position>) -> impl Iterator<Item = Record> {
         let mut cursor = self.cursor();
         positions.into_iter().filter_map(move |position| {
@@ -107,8 +107,8 @@ impl View {
         })
     }
 
-    /// Every record after `revision`, in the order of the changes, superseded ones and tombstones included. Complete from the compacted
-    /// revision on. Nothing after an error may be used.
+    /// Iterates in order over all records after `revision`, including superseded versions and tombstones. The result is
+    /// complete from the compacted revision onward. The caller must stop at the first error.
     pub fn changes_after(
         &self,
         revision: Revision,
@@ -138,7 +138,7 @@ impl View {
             .chain(recent.map(|record| Ok(Cow::Borrowed(record))))
     }
 
-    /// Every record that a read or a watch can see, in the order of the changes. Nothing after an error may be used. Blocks.
+    /// Iterates in revision order over all records visible to reads or watches. Blocks on I/O. Stop at the first error.
     pub fn kept_records(&self) -> impl Iterator<Item = Result<Cow<'_, Record>, Refusal>> {
         let last = Revision((self.compacted.0 - 1).max(0));
         let (mut resident, mut evicted) = (Vec::new(), None);

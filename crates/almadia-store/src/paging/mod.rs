@@ -1,7 +1,7 @@
 //! Keeps a store within a memory budget: evicted records are read from segments.
 //!
-//! The index always has every key and the metadata of every version. Eviction changes no result, so each member evicts at its own
-//! pace. `compaction.rs` evicts; this module divides the budget and reads back.
+//! The index always has every key and the metadata of every version. Eviction changes no result, so each member evicts
+//! at its own pace. `compaction.rs` evicts; this module divides the budget and reloads evicted records.
 
 mod borrowed;
 mod load;
@@ -18,21 +18,21 @@ use almadia_command::Revision;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The revision log keeps this much in memory before its older records are evicted, or a sixteenth of the budget if that is less.
+/// Revision log size above which older records are evicted. Capped at a sixteenth of the budget.
 const RECENT_BYTES_MAX: u64 = 16 << 20;
 
-/// In a large store the revision log keeps up to a sixteenth of the live data, but no more than this. Each eviction visits
-/// all keys that change often and makes a segment, so a large store needs fewer and larger ones.
+/// Upper limit on the revision log of a large store, which may otherwise reach a sixteenth of the live data. Each
+/// eviction visits all frequently written keys and creates a segment, so large stores need fewer, larger evictions.
 const LARGE_RECENT_BYTES_MAX: u64 = 64 << 20;
 
-/// The cache takes at most this many quarters of the memory for values. The rest keeps recently written values in the
-/// index, so that one list of all keys does not make every later update read its previous value from disk.
+/// Maximum cache size, in quarters of the value memory. The rest keeps recently written values resident, so that
+/// listing all keys does not force every later update to read its previous value from disk.
 const CACHE_QUARTERS: u64 = 3;
 
 /// Approximate memory of a superseded version in a history.
 const VERSION_BYTES: u64 = 6;
 
-/// Runs work that may wait for the disk, without delaying other tasks of the caller's thread.
+/// Runs blocking disk I/O without stalling other tasks on the caller's thread.
 pub type BlockingRunner = fn(&mut dyn FnMut());
 
 /// The memory budget of a store. It may change at any time.
@@ -47,18 +47,18 @@ pub struct PagingBudget {
     blocks_read: AtomicU64,
 }
 
-/// The approximate memory of a store.
+/// The approximate memory usage of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Keys and the metadata of their versions: this is never evicted.
+    /// Memory used by keys and version metadata, which are never evicted.
     pub index_bytes: u64,
-    /// Records that are not evicted.
+    /// Memory used by resident records.
     pub record_bytes: u64,
-    /// Evicted records that were read again.
+    /// Memory used by the read cache for evicted records.
     pub cache_bytes: u64,
 }
 
-/// A view's access to its evicted records.
+/// The state that a view needs to load evicted records.
 #[derive(Clone, Debug)]
 pub(crate) struct EvictedRecords {
     pub(crate) pager: Arc<Pager>,
@@ -66,12 +66,12 @@ pub(crate) struct EvictedRecords {
     pub(crate) segments: Arc<Segments>,
     /// The revision up to which the revision log must evict records. Never above the revision of `segments`.
     pub(crate) evict_to: Revision,
-    /// The newest record of some key may be evicted.
+    /// Whether the current value of any key may have been evicted.
     pub(crate) evicts_values: bool,
 }
 
 impl PagingBudget {
-    /// With a budget of `u64::MAX` only superseded versions are evicted.
+    /// Creates a budget. With `u64::MAX`, only superseded versions are evicted.
     pub fn new(budget_bytes: u64, blocking: BlockingRunner) -> Arc<Self> {
         Arc::new(Self {
             budget_bytes: budget_bytes.into(),
@@ -82,8 +82,8 @@ impl PagingBudget {
         })
     }
 
-    /// Evicts everything except about `recent_bytes` of the newest changes, and has no budget for the index. For tools that only check or
-    /// copy a store, and for tests. Callers must be allowed to block.
+    /// Creates a budget that evicts all but about `recent_bytes` of recent changes and does not limit the index.
+    /// Intended for tests and for tools that verify or copy a store. Callers must be allowed to block.
     pub fn eager(recent_bytes: u64) -> Arc<Self> {
         Arc::new(Self {
             budget_bytes: u64::MAX.into(),
@@ -116,7 +116,7 @@ impl PagingBudget {
         self.withheld_bytes.store(withheld, Ordering::Relaxed);
     }
 
-    /// Blocks that were read for evicted records.
+    /// Returns the number of blocks read to load evicted records.
     pub fn blocks_read(&self) -> u64 {
         self.blocks_read.load(Ordering::Relaxed)
     }
@@ -129,7 +129,7 @@ impl PagingBudget {
         self.revlog_bytes_max(0)
     }
 
-    /// The memory of the revision log at which its older records are evicted, in a store with this much live data.
+    /// Returns the revision log size that triggers eviction, given the size of the live data.
     pub(crate) fn revlog_bytes_max(&self, live_bytes: u64) -> u64 {
         let bytes = (live_bytes / 16).clamp(RECENT_BYTES_MAX, LARGE_RECENT_BYTES_MAX);
         self.eager_bytes.unwrap_or(bytes.min(self.budget_bytes() / 16))
@@ -140,7 +140,7 @@ impl PagingBudget {
         self.value_bytes(0).max(self.recent_bytes())
     }
 
-    /// The memory for records and cache beside an index of this size.
+    /// Returns the memory available for records and the cache, given the index size.
     fn value_bytes(&self, index_bytes: u64) -> u64 {
         let budget = self.eager_bytes.map_or(self.budget_bytes(), |_| 0);
         MemoryPlan::new(budget)
@@ -162,7 +162,7 @@ impl View {
         self.paged.as_ref().map(|paged| &paged.pager.paging)
     }
 
-    /// The memory in use.
+    /// Returns the store's approximate memory usage.
     pub fn memory(&self) -> Memory {
         let superseded = self.sizes.revisions - self.index.total().entries;
         Memory {
@@ -194,7 +194,7 @@ impl View {
         })
     }
 
-    /// Whether the newest records of keys must be evicted.
+    /// Returns true if current values must be evicted to stay within the budget.
     pub fn is_over_budget(&self) -> bool {
         self.paging().is_some_and(|paging| {
             let memory = self.memory();

@@ -5,7 +5,7 @@ use crate::view::View;
 
 const MIB: u64 = 1 << 20;
 
-/// With a smaller budget only the store shrinks: the other shares must hold a few of the largest messages.
+/// Minimum budget for sizing buffers, which must fit a few maximum-size messages. Below it, only the store shrinks.
 const BUFFERS_BUDGET_BYTES_MIN: u64 = 256 * MIB;
 
 /// A consumer of the memory budget.
@@ -14,9 +14,9 @@ const BUFFERS_BUDGET_BYTES_MIN: u64 = 256 * MIB;
 pub enum MemoryShare {
     /// The index, resident values and the read cache.
     Store,
-    /// Requests that have not arrived completely.
+    /// Partially received requests.
     PartialRequests,
-    /// Writes that wait to be proposed.
+    /// Writes queued for proposal.
     QueuedWrites,
     /// Large responses that clients have not read.
     LargeResponses,
@@ -24,11 +24,11 @@ pub enum MemoryShare {
     SmallResponses,
     /// The text of JSON responses.
     JsonResponses,
-    /// Events that wait for their watch streams.
+    /// Events queued for watch streams.
     WatchInboxes,
-    /// Slices of history between two frames of a large watch response.
+    /// Events buffered between the frames of a large watch response.
     WatchSlices,
-    /// Frames of watch responses that connections have not written.
+    /// Watch response frames not yet written to their connections.
     WatchFrames,
 }
 
@@ -55,7 +55,7 @@ const _: () = {
     assert!(percent == 100);
 };
 
-/// The shares of one memory budget.
+/// The division of a memory budget among its consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryPlan {
@@ -63,7 +63,7 @@ pub struct MemoryPlan {
 }
 
 impl MemoryPlan {
-    /// The plan for this budget.
+    /// Creates the plan for the given budget.
     pub const fn new(budget_bytes: u64) -> Self {
         Self { budget_bytes }
     }
@@ -97,7 +97,7 @@ impl MemoryPlan {
 }
 
 impl View {
-    /// The shares of the current memory budget.
+    /// Returns the memory plan for the current budget.
     pub fn memory_plan(&self) -> MemoryPlan {
         MemoryPlan::of(self.paging().map(AsRef::as_ref))
     }

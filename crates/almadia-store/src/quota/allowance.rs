@@ -1,7 +1,7 @@
-//! Lets small overwrites exceed a quota of bytes, by a bounded amount.
+//! Allows small overwrites to exceed a byte quota by a bounded amount.
 //!
-//! Kubernetes marks an object before it deletes it, and heartbeats change their length. Without an allowance, a control
-//! plane with a full quota could neither free space nor keep its leaders. These rules are part of the cluster version.
+//! Kubernetes updates an object before deleting it, and heartbeats vary in size. Without an allowance, a control plane
+//! with a full quota could neither free space nor renew leader leases. These rules are part of the cluster version.
 
 use super::QuotaUsage;
 use super::enforce::for_each_put;

@@ -140,7 +140,7 @@ impl QuotaTable {
     }
 }
 
-/// An upper bound of the growth of any prefix. A put that keeps its value adds nothing: its key exists.
+/// Returns an upper bound on the growth of any prefix. A put that reuses an existing key's value adds nothing.
 fn growth_max(kind: &Kind) -> QuotaUsage {
     let mut growth = QuotaUsage::default();
     for_each_put(kind, &mut |put| {
@@ -153,7 +153,7 @@ fn growth_max(kind: &Kind) -> QuotaUsage {
     growth
 }
 
-/// Calls `see` with the puts of all branches. The decoder bounds the nesting.
+/// Calls `see` for each put in any branch. The decoder limits the recursion depth.
 pub(super) fn for_each_put(kind: &Kind, see: &mut impl FnMut(&Put)) {
     fn in_txn(txn: &Txn, see: &mut impl FnMut(&Put)) {
         for operation in txn.success.iter().chain(&txn.failure) {

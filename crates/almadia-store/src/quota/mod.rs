@@ -1,7 +1,7 @@
-//! Keeps the quotas of prefixes, and the usage of each.
+//! Stores per-prefix quotas and tracks their usage.
 //!
-//! Only the quotas are stored. Their usage follows from the keys: it is read from the index when a quota is set, and
-//! updated by every version that enters the index, also while a store is loaded.
+//! Only the quotas are stored. Their usage is derived from the keys: it is read from the index when a quota is set, and
+//! updated by every version that enters the index, including during loading.
 
 mod allowance;
 mod enforce;
@@ -32,7 +32,7 @@ pub struct QuotaTable {
     /// The usage of each rule. Separate from the rules, so that a write copies little.
     used: Vector<QuotaUsage>,
     is_configured: bool,
-    /// The most recent rejections that a client of this member waited for. Not part of the replicated state.
+    /// Recent rejections of commands from this member's clients. Not part of the replicated state.
     rejections: Vector<(LogIndex, QuotaExceeded)>,
 }
 
@@ -42,7 +42,7 @@ pub struct QuotaTable {
 pub struct QuotaStatus<'a> {
     /// The quota.
     pub quota: &'a Quota,
-    /// The length of the live keys and their values.
+    /// Total size of the live keys and their values.
     pub used_bytes: u64,
     /// The number of live keys.
     pub used_keys: u64,
@@ -53,7 +53,7 @@ struct Rule {
     quota: Quota,
     /// The position of the innermost rule that encloses this one.
     parent: Option<usize>,
-    /// The usage when the quota was set, if that exceeded its limit of bytes; otherwise 0. The allowance begins there.
+    /// The usage when the quota was set if it already exceeded the byte limit, else 0. The baseline for the allowance.
     initial_bytes: u64,
 }
 
@@ -64,10 +64,10 @@ struct QuotaUsage {
 }
 
 impl QuotaTable {
-    /// Maximum number of quotas; a further one is rejected. Every manifest contains all of them.
+    /// Maximum number of quotas. It is limited because every manifest contains all of them.
     pub const QUOTAS_MAX: usize = 10_000;
 
-    /// Maximum length of a quota's prefix; a longer one is rejected.
+    /// Maximum length of a quota's prefix.
     pub const PREFIX_BYTES_MAX: usize = 1024;
 
     /// Returns true if there are no quotas.
@@ -100,7 +100,7 @@ impl QuotaTable {
         covering(&self.rules, key).map(|at| &self.rules[at].quota)
     }
 
-    /// The priority of `key`: that of the longest prefix that has one.
+    /// Returns the priority of the longest prefix of `key` that has a priority set.
     pub fn priority(&self, key: &[u8]) -> Priority {
         let number = self.covering(key).find_map(|quota| quota.priority);
         number
@@ -115,7 +115,7 @@ impl QuotaTable {
             .any(|rule| rule.quota.priority == Some(Priority::High as i32))
     }
 
-    /// Counts a new version of `key`.
+    /// Updates quota usage for a new version of `key`.
     #[inline]
     pub(crate) fn account(&mut self, key: &[u8], UsageChange { added, removed }: &UsageChange) {
         let is_unchanged = (added.keys, added.live_bytes) == (removed.keys, removed.live_bytes);
@@ -217,13 +217,13 @@ pub(crate) fn delete(state: &mut View, prefix: &[u8]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The positions of the rules whose prefixes `key` starts with, from the innermost on.
+/// Returns the indices of the rules that apply to `key`, longest prefix first.
 fn covering<'a>(rules: &'a [Rule], key: &[u8]) -> impl Iterator<Item = usize> + use<'a> {
     std::iter::successors(innermost(rules, key), |at| rules[*at].parent)
 }
 
-/// Everything between a key and one of its prefixes starts with that prefix. So the last rule that is not after the key
-/// is the one sought, or is enclosed by it.
+/// Finds the rule with the longest prefix of `key`. Any string that sorts between a key and its prefix shares that
+/// prefix, so the result is the last rule at or before `key`, or one of that rule's ancestors.
 fn innermost(rules: &[Rule], key: &[u8]) -> Option<usize> {
     let last = rules
         .partition_point(|rule| rule.quota.prefix[..] <= *key)
@@ -257,7 +257,7 @@ impl Table for QuotaTable {
         wire.encode_to_vec().into()
     }
 
-    /// The usage is zero: the table must be decoded before the records are inserted.
+    /// Decodes the table with zero usage, so it must be called before the records are inserted.
     fn decode(bytes: Bytes) -> Result<Self, TableError> {
         let wire = WireQuotas::decode(&bytes[..]).map_err(|error| TableError::new(Self::SECTION, error))?;
         if !wire.quotas.is_sorted_by(|one, next| one.prefix < next.prefix) {

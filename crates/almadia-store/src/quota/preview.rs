@@ -1,4 +1,4 @@
-//! Finds out whether a quota would reject a command, without changing the store.
+//! Checks whether a quota would reject a command, without changing the store.
 
 use super::QuotaExceeded;
 use crate::apply::{self, ResponseMode};
@@ -6,8 +6,8 @@ use crate::view::View;
 use almadia_command::{Command, Kind, OperationKind, Txn};
 
 impl View {
-    /// The quota that would reject `command` if it were applied to this view. `None` also for a transaction with a
-    /// range, because trying it may take long.
+    /// Returns the quota that would reject `command` on this view. Always returns `None` for a transaction that
+    /// contains a range, because a dry run could be slow.
     pub fn quota_exceeded_by(&self, command: &Command) -> Option<QuotaExceeded> {
         let kind = command.kind.as_ref()?;
         if self.quotas.at_risk(kind).is_empty() || matches!(kind, Kind::Txn(txn) if has_range(txn)) {

@@ -96,7 +96,7 @@ fn quota_can_be_filled_exactly_and_error_reports_limit() {
     assert!(!state.alarms.is_raised(AlarmKind::NoSpace));
 }
 
-/// The encoding of a record grows with its revision and version, which must not count.
+/// Encoded size grows with the revision and version, and that growth must not be charged to the quota.
 #[test]
 fn quota_below_current_usage_rejects_only_growth() {
     let mut state = View::empty();
@@ -214,7 +214,7 @@ fn table_matches_golden_bytes_and_keeps_configured_flag() {
 
 const PREFIXES: [&str; 6] = ["", "a", "aa", "ab", "aba", "b"];
 
-/// The usage of a prefix in a map from keys to the lengths of their values.
+/// Computes the usage of a prefix in the model, which maps keys to value lengths.
 fn sums(model: &BTreeMap<String, usize>, prefix: &str) -> (u64, u64) {
     let inside = || model.iter().filter(|(key, _)| key.starts_with(prefix));
     let bytes: usize = inside().map(|(key, len)| key.len() + len).sum();

@@ -12,7 +12,7 @@ const RECENT_RECORDS_MAX: u64 = 2048;
 /// Maximum prefix length to examine, which bounds the work and the length of the log line.
 const PREFIX_BYTES_MAX: usize = 256;
 
-/// The prefixes that fill the store, as escaped text with their shares.
+/// The prefixes that consume the most space, formatted as escaped text with their shares.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SpaceConsumers {
@@ -26,7 +26,7 @@ pub struct SpaceConsumers {
 type Sample<'a> = (&'a [u8], u64);
 
 impl View {
-    /// Names the prefixes that fill the store. Takes a few milliseconds, whatever the size of the store.
+    /// Finds the largest and the fastest-growing prefix. Takes a few milliseconds regardless of the store's size.
     pub fn space_consumers(&self) -> SpaceConsumers {
         let total = self.usage(&[]).bytes();
         let offsets = (0..SIZE_SAMPLES).map(|number| (2 * number + 1) * total / (2 * SIZE_SAMPLES));

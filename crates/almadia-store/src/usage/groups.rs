@@ -14,7 +14,7 @@ pub struct UsageQuery<'a> {
     pub prefix: &'a [u8],
     /// Maximum number of path segments after `prefix` in a reported prefix.
     pub depth: usize,
-    /// The byte that ends a path segment. The first byte of a segment never does, so `/a/` is one segment.
+    /// The path separator. It is ignored as the first byte of a segment, so `/a/` is one segment.
     pub separator: u8,
     /// Maximum number of reported prefixes. Smaller ones are only counted.
     pub limit: usize,
@@ -70,17 +70,17 @@ impl View {
     }
 }
 
-/// The length of `key` up to the end of the path segment that begins at `start`, if that segment has an end.
+/// Returns the end offset of the path segment that begins at `start`, or `None` if it is unterminated.
 pub(super) fn segment_end(key: &[u8], start: usize, separator: u8) -> Option<usize> {
     let rest = key.get(start + 1..)?;
     Some(start + 2 + rest.iter().position(|byte| *byte == separator)?)
 }
 
-/// Keys arrive in order, so the keys of a prefix are consecutive and only the prefixes of the last key are incomplete.
+/// Aggregates usage by prefix. Keys arrive in order, so only the prefixes of the last key are still open.
 struct Groups<'a> {
     query: UsageQuery<'a>,
     total: Usage,
-    /// Starts with the innermost open prefix.
+    /// A buffer that starts with the innermost open prefix.
     path: Vec<u8>,
     /// The length of each open prefix and the total before its first key, from the outermost on.
     open: Vec<(usize, Usage)>,

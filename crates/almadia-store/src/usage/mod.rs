@@ -1,6 +1,6 @@
 //! Reports keys, live bytes and history bytes by prefix, without reading values.
 //!
-//! The nodes of the index hold the sums, so the usage of one prefix costs two descents.
+//! Index nodes store aggregates, so querying one prefix takes two root-to-leaf traversals.
 
 mod consumers;
 mod groups;
@@ -18,16 +18,16 @@ pub use groups::{UsageQuery, UsageReport};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Usage {
-    /// The number of keys that exist now.
+    /// The number of live keys.
     pub keys: u64,
-    /// The length of these keys and of their values.
+    /// Total size of the live keys and their values.
     pub live_bytes: u64,
     /// The encoded size of the superseded versions and tombstones that compaction has not dropped yet.
     pub history_bytes: u64,
 }
 
 impl Usage {
-    /// Live and history bytes together.
+    /// Returns the sum of live and history bytes.
     pub fn bytes(&self) -> u64 {
         self.live_bytes + self.history_bytes
     }

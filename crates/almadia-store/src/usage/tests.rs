@@ -35,7 +35,7 @@ fn store_with(puts: impl IntoIterator<Item = Put>) -> Store {
     store
 }
 
-/// The report without a limit, computed from a range over a store without history.
+/// Computes the expected unlimited report from a range read. The store must have no history.
 fn expected(view: &View, prefix: &str, depth: usize) -> (Usage, BTreeMap<Vec<u8>, Usage>) {
     let everything = Range {
         key: "\0".into(),

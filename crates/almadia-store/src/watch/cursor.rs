@@ -1,6 +1,6 @@
 //! Streams the events of one large response in bounded memory.
 //!
-//! A cursor is a run of positions in the history. It holds at most one slice of events, which it can give up and read again.
+//! A cursor covers a range of the history. It buffers at most one slice of events, which it can drop and reload.
 
 use super::WatchHub;
 use super::event::{Event, EventBatch, EventSize, load_previous};
@@ -12,26 +12,26 @@ use crate::view::View;
 use almadia_command::Revision;
 use std::sync::Arc;
 
-/// The events that one watcher gets of one or more whole revisions, in order. There may be none.
+/// A cursor over one watcher's events in one or more complete revisions. It may be empty.
 ///
-/// The caller first measures what it will send ([`EventCursor::measure`]), then takes the events one by one. Both see the same events, or
-/// the cursor fails.
+/// The caller first measures what it will send ([`EventCursor::measure`]), then consumes the events one by one. Both
+/// passes see the same events, or the cursor fails.
 #[derive(Debug)]
 pub struct EventCursor {
     hub: WatchHub,
     selection: Selection,
-    /// Every event before this position has been taken.
+    /// Every event before this position has been consumed.
     next: Position,
-    /// The last revision of the run.
+    /// The last revision that the cursor covers.
     last: Revision,
-    /// The compacted revision with which previous versions were first looked up, if that is known.
+    /// The compacted revision at the time of the first previous-version lookup, if known.
     compacted: Option<Revision>,
     buffer: Buffer,
-    /// The first event of the buffer that has not been taken.
+    /// Index of the first unconsumed event in the buffer.
     at: usize,
     /// The buffer has every event from `next` up to this position.
     buffer_end: Position,
-    /// The store has dropped a parked buffer of this cursor, so memory is short.
+    /// Whether the store has dropped this cursor's parked buffer, which indicates memory pressure.
     has_lost_buffer: bool,
 }
 
@@ -43,7 +43,7 @@ enum Buffer {
 }
 
 impl EventCursor {
-    /// A cursor over the revisions `first..=last` that has read nothing yet.
+    /// Creates a cursor over the revisions `first..=last`, with an empty buffer.
     pub(super) fn new(hub: WatchHub, selection: Selection, first: Revision, last: Revision) -> Self {
         Self {
             hub,
@@ -75,16 +75,16 @@ impl EventCursor {
         self.next
     }
 
-    /// Whether every event has been taken.
+    /// Whether every event has been consumed.
     pub fn is_finished(&self) -> bool {
         self.next >= end_of(self.last)
     }
 
-    /// Passes the sizes of the events at and after `from` to `accept`, for one slice or until it returns false. Loads no previous version
-    /// and takes no event. Returns the position to continue at, or `None` after the last event.
+    /// Passes event sizes starting at `from` to `accept`, for one slice or until it returns false. Does not load
+    /// previous versions or consume events. Returns the position to resume at, or `None` after the last event.
     ///
     /// # Errors
-    /// As [`EventCursor::current`].
+    /// See [`EventCursor::current`].
     pub fn measure(
         &mut self,
         from: Position,
@@ -111,7 +111,7 @@ impl EventCursor {
         Ok((next < end_of(self.last)).then_some(next))
     }
 
-    /// The next event, without taking it. Reads one slice at most; `None` when that had no event, or the cursor is finished.
+    /// Peeks at the next event, reading at most one slice. Returns `None` if the slice is empty or the cursor is done.
     ///
     /// # Errors
     /// [`Refusal::Compacted`] when events that were not in memory have been compacted since the cursor was made, [`Refusal::Corrupt`]
@@ -137,7 +137,7 @@ impl EventCursor {
         self.settle();
     }
 
-    /// Lets the store drop the buffered events when memory is short. Call it before waiting for the client.
+    /// Allows the store to drop the buffered events under memory pressure. Call it before waiting for the client.
     pub fn park(&mut self) {
         self.buffer = match std::mem::replace(&mut self.buffer, Buffer::Empty) {
             Buffer::Held(event_batch) => Buffer::Parked(self.hub.park(event_batch)),
@@ -182,8 +182,8 @@ impl EventCursor {
         }
     }
 
-    /// The current view, if it still gives the same events from `from` on. The changes of the compacted revision itself stay, but their
-    /// previous versions do not.
+    /// Returns the current view, unless a compaction has affected the events at or after this position. Compaction
+    /// retains the changes at the compacted revision, but not their previous versions.
     fn view_from(&self, (revision, _): Position) -> Result<Arc<View>, Refusal> {
         let view = self.hub.view();
         let compacted = view.compacted();

@@ -21,7 +21,7 @@ pub struct Event {
     pub prev: Option<Record>,
 }
 
-/// Events in order, never empty. They contain every event of each revision that the watcher follows.
+/// A non-empty, ordered list of events. It contains all of the watcher's events for each revision that it covers.
 #[derive(Clone, Debug)]
 pub struct Events(pub(super) Arc<EventBatch>);
 
@@ -29,7 +29,7 @@ pub struct Events(pub(super) Arc<EventBatch>);
 #[derive(Debug)]
 pub(super) struct EventBatch {
     pub(super) events: Vec<Event>,
-    /// The size of its records, as if all were loaded.
+    /// Total size of the records when fully loaded.
     pub(super) bytes: usize,
     /// The ticket number from the last time the batch was parked.
     pub(super) ticket_number: AtomicU64,
@@ -94,14 +94,14 @@ impl Event {
         }
     }
 
-    /// The bytes that loading its previous version reads from disk.
+    /// Returns the number of bytes that must be read from disk to load the previous version.
     pub(super) fn evicted_bytes(&self) -> u64 {
         let stub = self.prev.as_ref().filter(|prev| prev.is_stub());
         stub.map_or(0, Record::encoded_len)
     }
 }
 
-/// The version that `record` replaced or its stub, as far as it is still readable; none if `record` created the key.
+/// Returns the previous version or its stub, or `None` if it is compacted or `record` created the key.
 pub(super) fn previous(view: &View, record: &Record) -> Option<Record> {
     let before = Revision(record.mod_revision().0 - 1);
     let is_creation = !record.is_tombstone() && record.version() == 1;
@@ -114,7 +114,7 @@ pub(super) fn previous(view: &View, record: &Record) -> Option<Record> {
         .map(Cow::into_owned)
 }
 
-/// Leaves out the evicted previous versions that were compacted since they were matched: they may be gone.
+/// Removes evicted previous versions that were compacted after matching, because they may no longer be on disk.
 pub(super) fn drop_compacted_previous(view: &View, events: &mut [Event]) {
     for event in events
         .iter_mut()
@@ -124,7 +124,7 @@ pub(super) fn drop_compacted_previous(view: &View, events: &mut [Event]) {
     }
 }
 
-/// Replaces the stubs of previous versions, which must not be compacted.
+/// Loads the evicted previous versions, which must not be compacted.
 pub(super) fn load_previous(view: &View, events: &mut [Event]) -> Result<(), Refusal> {
     view.load_all(events.iter_mut().filter_map(|event| event.prev.as_mut()))
 }

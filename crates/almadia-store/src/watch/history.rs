@@ -13,12 +13,12 @@ use std::borrow::Cow;
 /// Maximum number of revisions per slice, as in etcd.
 const SLICE_REVISIONS_MAX: i64 = if cfg!(test) { 6 } else { 1000 };
 
-/// The work and memory of a slice.
+/// The scan and memory cost of reading one slice of history.
 #[derive(Clone, Copy, Debug, Default)]
 struct SliceCost {
-    /// Records that were checked.
+    /// Number of records scanned.
     records: usize,
-    /// Bytes of the events that were found.
+    /// Total size of the matching events.
     bytes: usize,
     /// Bytes loaded from segments. Unlike other records, these are held only by this stream.
     loaded_bytes: u64,
@@ -38,14 +38,14 @@ const SLICE_EFFORT_MAX: SliceCost = SliceCost {
     loaded_bytes: LOADED_BYTES_MAX,
 };
 
-/// The effort of a part while memory is short. Such a part may be dropped again after one frame, so most of a larger one would be wasted.
+/// The reduced limit under memory pressure. The buffer may be dropped after one frame, wasting a larger read.
 const BRIEF_EFFORT: SliceCost = SliceCost {
     records: SLICE_EFFORT.records,
     bytes: 16 * 1024,
     loaded_bytes: SLICE_EFFORT.loaded_bytes,
 };
 
-/// The bytes that a stream loads from segments at once, unless one event needs more.
+/// Maximum number of bytes that a stream loads from segments at once, unless a single event is larger.
 pub(super) const LOADED_BYTES_MAX: u64 = 512 * 1024;
 
 impl SliceCost {
@@ -54,7 +54,7 @@ impl SliceCost {
     }
 }
 
-/// The keys and kinds of events that a watcher follows.
+/// The key range and event types that a watcher subscribes to.
 #[derive(Clone, Debug)]
 pub(super) struct Selection {
     pub(super) range: KeyRange,

@@ -1,4 +1,4 @@
-//! Holds the matched events of one stream until the stream takes them.
+//! Queues matched events for one watch stream.
 //!
 //! An inbox is bounded. When it is full because the client does not read, its watchers get no more events here and read the revision log
 //! instead, so no event is lost.
@@ -56,11 +56,11 @@ struct State {
 /// A queued notification for a watcher.
 #[derive(Clone, Debug)]
 pub(super) enum QueuedNotification {
-    /// Events for the watcher with this number, starting no earlier than this revision.
+    /// Events for the given watcher, starting at or after the given revision.
     Batch(u64, Arc<EventBatch>, Revision),
-    /// From this revision on the watcher must read the revision log.
+    /// The watcher missed events and must read the revision log starting at this revision.
     Missed(u64, Revision),
-    /// A progress response for one watcher or all, due after everything that arrived before the request.
+    /// A progress response for one or all watchers, ordered after all events queued before the request.
     Reached(Option<u64>, Revision),
 }
 
@@ -74,7 +74,6 @@ impl QueuedNotification {
     }
 }
 
-/// The result of taking from the inbox.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DequeueResult {
     Something,
@@ -119,7 +118,7 @@ impl Inbox {
         state.miss(watcher, from)
     }
 
-    /// Queues a progress response behind everything that has arrived. Only the stream itself calls this.
+    /// Queues a progress response after all pending notifications. Called only by the owning stream.
     pub(super) fn mark(&self, watcher: Option<u64>, revision: Revision) {
         self.state()
             .arrived
@@ -167,7 +166,7 @@ impl Inbox {
         self.untold.fetch_min(from.0, Ordering::Relaxed);
     }
 
-    /// Wakes the reader although nothing has arrived.
+    /// Returns the waker for the stream's task without queueing a notification.
     pub(super) fn wake(&self) -> Option<Waker> {
         self.state().reader.take()
     }
@@ -177,8 +176,8 @@ impl Inbox {
         self.state().arrived.len()
     }
 
-    /// Moves the oldest arrivals to the end of `into`; call it when everything that was taken before has been sent. If there is nothing
-    /// new, the task wakes as soon as there is. `reads` is the first revision that the stream must still read from the log itself.
+    /// Appends the oldest notifications to `into`, or registers the task's waker if there are none. Call it only after
+    /// sending all previously dequeued ones. `reads` is the first revision still to be read from the log.
     pub(super) fn take(
         &self,
         into: &mut VecDeque<QueuedNotification>,

@@ -1,10 +1,11 @@
 //! Sends changes to watchers, without a queue for each watcher.
 //!
-//! The revision log is the queue. A watcher is a range of keys and a cursor: the next revision that it has not received. A watcher that is
-//! behind reads the log in slices ([`Watches::poll_next`]), each from the current view. A watcher that has caught up is *live*: one task
-//! ([`WatchHub::run`]) matches each new record once, after it is published, and adds it to the inbox of each stream that follows its key.
-//! An inbox is bounded; when it is full, its watchers fall behind and read the log again. So no event is lost or sent twice, a client that
-//! does not read costs a bounded amount of memory and delays no other client, and applying never waits for watchers.
+//! The revision log is the queue. A watcher is a range of keys and a cursor: the next revision that it has not
+//! received. A watcher that is behind reads the log in slices ([`Watches::poll_next`]), each from the current view. A
+//! watcher that has caught up is *live*: one task ([`WatchHub::run`]) matches each new record once, after it is
+//! published, and adds it to the inbox of each stream that watches its key. An inbox is bounded; when it is full, its
+//! watchers fall behind and read the log again. So no event is lost or sent twice, a client that does not read costs a
+//! bounded amount of memory and delays no other client, and applying never waits for watchers.
 //!
 //! `docs/internals/watch.md` explains why this is correct. Nothing here reads a clock, opens a socket or knows etcd's messages.
 
@@ -59,7 +60,7 @@ struct Shared {
     /// Number of live watchers. Publishing sends no notification while it is zero.
     live: AtomicUsize,
     is_closed: AtomicBool,
-    /// The inboxes of all streams, in order of creation: for the metric of the slowest stream.
+    /// The inboxes of all streams in creation order, used to compute the watch lag metric.
     streams: Mutex<Streams>,
     /// Compaction keeps the records after this revision, because watchers still need them. Read by the store.
     held: Arc<AtomicI64>,
@@ -73,7 +74,7 @@ struct Streams {
     inboxes: BTreeMap<u64, Arc<Inbox>>,
 }
 
-/// The store's side: notifies the hub of each published view, and closes it.
+/// The store's handle to the hub, used to signal published views and shutdown.
 #[derive(Debug)]
 pub(crate) struct Publisher {
     hub: WatchHub,
@@ -107,7 +108,7 @@ impl Publisher {
         self.hub.shared.held.clone()
     }
 
-    /// Must be called after a view was published. Costs a few nanoseconds when there is no watcher, otherwise one wake-up at most.
+    /// Must be called after publishing a view. Costs a few nanoseconds without watchers, else at most one wake-up.
     pub(crate) fn published(&self) {
         // Either this sees a watcher that has just become live, or the watcher sees the view that was just published.
         fence(Ordering::SeqCst);
@@ -128,7 +129,7 @@ impl Drop for Publisher {
 }
 
 impl WatchHub {
-    /// Distributes new records to their watchers until the store is dropped. Run it once, on another runtime than the one that applies.
+    /// Dispatches new records to watchers until the store is dropped. Run it once, outside the apply runtime.
     pub async fn run(self) {
         loop {
             if self.turn() {
@@ -144,7 +145,7 @@ impl WatchHub {
         Watches::new(self.clone())
     }
 
-    /// How many watchers are live. For metrics.
+    /// Returns the number of live watchers, for metrics.
     pub fn live(&self) -> usize {
         self.shared.live.load(Ordering::Relaxed)
     }
@@ -160,7 +161,7 @@ impl WatchHub {
         u64::try_from(now.saturating_add(1).saturating_sub(first_untold)).unwrap_or(0)
     }
 
-    /// The memory of the events of large responses that wait for their clients.
+    /// Returns the memory used by buffered events of large responses that clients have not read yet.
     pub fn parked_bytes(&self) -> u64 {
         self.shared.parking.bytes()
     }
@@ -226,13 +227,13 @@ impl WatchHub {
         more
     }
 
-    /// Distributes everything published so far, and returns its last revision.
+    /// Dispatches all published records and returns the last revision.
     fn dispatch_all(&self) -> Revision {
         while self.turn() {}
         self.registry().dispatched()
     }
 
-    /// Makes a watcher live that has received everything up to `upto`; see [`Registry::join`].
+    /// Registers a watcher as live once it has received all events up to `upto`. See [`Registry::join`].
     fn join(&self, range: &KeyRange, follower: Follower, upto: Revision) -> bool {
         let mut registry = self.registry();
         // Before the view is loaded: see [`Publisher::published`].

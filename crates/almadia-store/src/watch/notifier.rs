@@ -1,11 +1,11 @@
-//! Wakes the one task that matches changes to watchers. Notifying never waits.
+//! Wakes the watch dispatch task without blocking.
 
 use std::fmt;
 use std::pin::pin;
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
-/// Notifies that there may be work; several notifications before the task runs count as one.
+/// Signals that there may be work. Notifications sent before the task runs are coalesced.
 #[derive(Default)]
 pub(super) struct Notifier(Mutex<State>);
 
@@ -39,7 +39,7 @@ impl Notifier {
         self.ring();
     }
 
-    /// Waits for a notification; false when no more will come.
+    /// Waits for a notification. Returns false once the notifier is closed.
     pub(super) async fn wait(&self) -> bool {
         std::future::poll_fn(|context| {
             let mut state = self.state();

@@ -1,7 +1,7 @@
 //! Bounds the events that streams keep in memory while they wait for their clients.
 //!
-//! A stream parks the events of a large response between two chunks. Above the bound the events that were parked first are dropped, and
-//! their streams read them again when their clients continue. So no stream ever waits for memory that another stream holds.
+//! A stream parks the events of a large response between two chunks. Above the limit, the oldest parked events are
+//! dropped and later reloaded on demand, so no stream ever waits for memory held by another.
 
 use super::event::EventBatch;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub(super) struct Ticket {
 }
 
 impl ParkedEvents {
-    /// Parks `event_batch`, and drops older ones until all fit into `bytes_max`. The newest stays, whatever its size.
+    /// Parks `event_batch` and drops older batches to stay within `bytes_max`. The newest batch is always kept.
     pub(super) fn park(self: &Arc<Self>, event_batch: Arc<EventBatch>, bytes_max: u64) -> Ticket {
         let mut dropped = Vec::new();
         let mut state = self.state();
@@ -67,7 +67,7 @@ impl ParkedEvents {
         }
     }
 
-    /// The memory of all parked events.
+    /// Returns the memory used by all parked events.
     pub(super) fn bytes(&self) -> u64 {
         self.state().bytes
     }

@@ -1,8 +1,8 @@
 //! Finds the watched ranges that contain a key, without checking the others.
 //!
-//! Single keys are in a map. Ranges are in a balanced tree; each node stores how far the ranges below them reach.
+//! Single keys are in a map. Ranges are in a balanced interval tree, whose nodes store their subtree's maximum end.
 //!
-//! The depth grows with the logarithm of the number of ranges, whatever keys clients choose.
+//! The depth is logarithmic in the number of ranges, regardless of which keys clients choose.
 
 use super::key_range::KeyRange;
 use crate::bounds::{Bounds, End};
@@ -22,7 +22,7 @@ type Link = Option<Box<Node>>;
 struct Node {
     range: KeyRange,
     group: usize,
-    /// Of the ranges in this subtree, the one that ends last.
+    /// The range with the greatest end in this subtree.
     farthest: KeyRange,
     height: u8,
     left: Link,
@@ -55,7 +55,6 @@ impl Ranges {
         self.root = Some(insert(self.root.take(), range, group));
     }
 
-    /// Removes a range.
     pub(super) fn remove(&mut self, range: &KeyRange) {
         if range.bounds().end == End::Only {
             self.singles.remove(range.key());
@@ -247,7 +246,7 @@ mod tests {
     }
 
     proptest! {
-        /// After any insertions and removals, a key is found in exactly the ranges that a plain list gives.
+        /// Lookups match a linear scan after any sequence of insertions and removals.
         #[test]
         fn lookup_matches_linear_scan(steps in proptest::collection::vec((small_key(), small_key(), any::<bool>()), 1..200)) {
             let mut ranges = Ranges::default();
@@ -284,7 +283,7 @@ mod tests {
         }
     }
 
-    /// Ascending keys are the worst case of a tree that does not balance itself.
+    /// Ascending inserts are the worst case for an unbalanced tree.
     #[test]
     fn ascending_inserts_keep_tree_balanced() {
         let mut ranges = Ranges::default();

@@ -16,28 +16,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Waker;
 
-/// Maximum number and size of the records matched per turn, which then ends at the next revision boundary. This bounds
-/// how long the lock is held.
+/// Maximum number and size of the records matched per dispatch round, which then ends at the next revision boundary.
+/// This bounds how long the lock is held.
 const TURN_RECORDS_MAX: usize = if cfg!(test) { 7 } else { 1000 };
 const TURN_BYTES_MAX: usize = 512 * 1024;
 
-/// Maximum number of events collected per turn across all groups. Only a very large revision exceeds it. A group that
-/// is over the normal turn limit then gets no batch, and its watchers stream the revision from the log.
+/// Maximum number of events collected per dispatch round across all groups. Only a very large revision exceeds it. A
+/// group that is over the normal per-round limit then gets no batch, and its watchers stream the revision from the log.
 const TURN_EVENTS_MAX: usize = if cfg!(test) { 4 } else { 64 * 1024 };
 const GROUP_EVENTS_MAX: usize = if cfg!(test) { 3 } else { 2 * TURN_RECORDS_MAX };
 
 /// The live watchers.
 #[derive(Debug, Default)]
 pub(super) struct Registry {
-    /// Watchers have received everything up to here. Meaningless while none is live.
+    /// The last revision dispatched to watchers. Undefined while no watcher is live.
     dispatched: Revision,
     ranges: Ranges,
     groups: Vec<Group>,
-    /// Numbers of unused groups.
+    /// Indices of unused groups.
     free: Vec<usize>,
     /// The position of each live watcher in its group. It is never iterated, because its order depends on addresses.
     positions: BTreeMap<FollowerId, usize>,
-    /// Number of events collected in this turn across all groups.
+    /// Number of events collected in this dispatch round across all groups.
     turn_events: usize,
     /// Memory of the batches created since the last [`Registry::has_distributed`], counting each record once.
     distributed_bytes: u64,
@@ -49,9 +49,9 @@ struct Group {
     followers: Vec<Follower>,
     /// Number of watchers that requested previous versions.
     prev_wanted: usize,
-    /// The events of this turn.
+    /// The events collected in this dispatch round.
     gathered: Vec<Event>,
-    /// Whether the group exceeded the event limit in this turn.
+    /// Whether the group exceeded the event limit in this dispatch round.
     has_overflowed: bool,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Follower {
     pub(super) wants_prev: bool,
 }
 
-/// The address of a watcher's inbox, and its number there.
+/// Identifies a watcher by its inbox address and its number within that inbox.
 type FollowerId = (usize, u64);
 
 impl Follower {
@@ -73,7 +73,7 @@ impl Follower {
 }
 
 impl Registry {
-    /// How many watchers are live.
+    /// Returns the number of live watchers.
     pub(super) fn live(&self) -> usize {
         self.positions.len()
     }
@@ -89,7 +89,7 @@ impl Registry {
         followed
     }
 
-    /// Everything up to this revision has been distributed.
+    /// Returns the last dispatched revision.
     pub(super) fn dispatched(&self) -> Revision {
         self.dispatched
     }
@@ -132,10 +132,10 @@ impl Registry {
         caught_up
     }
 
-    /// Stops sending to a watcher.
+    /// Unregisters a live watcher.
     ///
     /// # Panics
-    /// When the watcher is not live.
+    /// Panics if the watcher is not live.
     pub(super) fn leave(&mut self, range: &KeyRange, follower: &Follower) {
         let number = self.ranges.get(range).expect("a live watcher has a group");
         let group = &mut self.groups[number];
@@ -187,7 +187,7 @@ impl Registry {
         self.dispatched < view.revision
     }
 
-    /// Matches the next records; returns the last revision it reached. Whole revisions only.
+    /// Matches the next complete revisions against the watched ranges. Returns the last revision processed.
     fn gather(&mut self, view: &View, touched: &mut Vec<usize>) -> Revision {
         let (mut current, mut records, mut bytes) = (self.dispatched, 0, 0);
         for record in view.recent_after(self.dispatched) {
@@ -256,7 +256,7 @@ impl Registry {
         wake.extend(followers.filter_map(|follower| follower.inbox.miss(follower.watcher, from)));
     }
 
-    /// Wakes all streams: no more events will come.
+    /// Wakes all streams to signal shutdown.
     pub(super) fn close(&self, wake: &mut Vec<Waker>) {
         let followers = self.groups.iter().flat_map(|group| &group.followers);
         wake.extend(followers.filter_map(|follower| follower.inbox.wake()));

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 /// Maximum number of views retained per reader. At the limit, the oldest is dropped.
 const VIEWS_MAX: usize = 32;
 
-/// The views that recent compactions have replaced, for one reader.
+/// The pre-compaction views retained for one reader.
 #[derive(Debug, Default)]
 pub struct Retention {
     /// The retained views, oldest first.
@@ -25,7 +25,7 @@ struct RetainedView {
     is_due: bool,
 }
 
-/// The retentions of all readers of one store.
+/// The retention handles of all readers of one store.
 #[derive(Debug, Default)]
 pub(super) struct Retentions(Mutex<Vec<Weak<Retention>>>);
 
@@ -57,7 +57,7 @@ impl Retention {
 }
 
 impl WatchHub {
-    /// Retains the view from before each further compaction, until it expires or the result is dropped.
+    /// Starts retaining the view before each compaction. Views are kept until they expire or the handle is dropped.
     pub fn retention(&self) -> Arc<Retention> {
         let retention = Arc::default();
         let mut all = lock(&self.shared.retentions.0);

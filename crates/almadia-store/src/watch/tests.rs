@@ -1,7 +1,7 @@
 //! Compares the events that watchers receive with a plain list of all changes.
 //!
-//! The tests use random writes, compactions, snapshots, start revisions and slow readers. Inbox, turn and slice limits
-//! are small in tests, so that all of them are reached.
+//! The tests use random writes, compactions, snapshots, start revisions and slow readers. Inbox, dispatch and slice
+//! limits are small in tests, so that all of them are reached.
 
 use super::*;
 use crate::record::Record;
@@ -13,7 +13,6 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use std::task::{Context, Poll, Waker};
 
-/// One step of a test.
 #[derive(Clone, Debug)]
 enum Step {
     Put(u8),
@@ -22,11 +21,11 @@ enum Step {
     Txn(u8, u8, u8),
     /// Compacts at this many revisions before the current one.
     Compact(i64),
-    /// Publishes what was applied.
+    /// Publishes the applied changes.
     Publish,
-    /// Runs one turn of the matching task.
+    /// Runs one dispatch round.
     Turn,
-    /// A follower receives the whole state as a snapshot, this many commands ahead of its own.
+    /// Installs a snapshot from a member that is ahead of this one.
     Snapshot,
     /// Adds a watcher: stream, range, start offset from the current revision (0 for now), and `prev_kv`.
     Watch(u8, u8, u8, i64, bool),
@@ -88,18 +87,17 @@ impl ChangeHistory {
     }
 }
 
-/// The expectations for one watcher.
 struct WatcherExpectation {
     stream: usize,
     slot: WatchSlot,
     range: KeyRange,
     prev: bool,
-    /// The first revision that it has not received.
+    /// The first revision that the watcher has not received.
     next: i64,
     is_ended: bool,
 }
 
-/// A large response that a client has not read to its end.
+/// A large response that the client has only partially read.
 struct Streaming {
     slot: WatchSlot,
     revision: Revision,
@@ -219,7 +217,7 @@ impl World {
         }
     }
 
-    /// Another member is two puts ahead and has compacted; this store receives its whole state.
+    /// Installs a snapshot from a member that is two puts ahead and has compacted.
     fn install_snapshot(&mut self) {
         let mut other = Store::empty();
         for (number, command) in self.commands.iter().enumerate() {
@@ -286,7 +284,7 @@ impl World {
         }
     }
 
-    /// Reads a stream once; true when it returned something.
+    /// Polls a stream once. Returns true if it yielded a message.
     fn read(&mut self, stream: usize) -> bool {
         if self.streaming[stream].is_some() {
             self.stream(stream);
@@ -432,7 +430,7 @@ impl World {
         assert!(said >= lag && said <= now, "{said} is said, {lag} it is");
     }
 
-    /// Reads everything; after that no live watcher has missed an event.
+    /// Drains all streams and checks that no live watcher has missed an event.
     fn settle(&mut self) {
         self.store.publish();
         let hub = self.store.watches();
@@ -541,7 +539,7 @@ fn unread_stream_uses_bounded_memory() {
     assert_eq!(world.watchers[0].next, 502);
 }
 
-/// A stream that takes each event at once is not behind, even if it never finds its inbox empty.
+/// A stream that consumes each event immediately has no lag, even if its inbox is never empty.
 #[test]
 fn busy_stream_reports_no_lag() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! Returns the next event for the watchers of one stream.
+//! Manages the watchers of one stream and yields their events.
 
 use super::WatchHub;
 use super::cursor::EventCursor;
@@ -14,21 +14,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-/// Events with more memory than this are delivered by a cursor.
+/// Memory threshold above which events are streamed through a cursor.
 const WHOLE_BYTES_MAX: u64 = if cfg!(test) { 200 } else { 32 * 1024 };
 
-/// The request of a new watcher.
+/// The parameters of a new watcher.
 #[derive(Clone, Debug)]
 pub struct Watch {
     /// The keys to watch.
     pub range: KeyRange,
-    /// The first revision to send; none for the next one. May be in the future.
+    /// The first revision to send, or `None` for the next revision. May be a future revision.
     pub from: Option<Revision>,
-    /// Send puts.
+    /// Whether to send put events.
     pub puts: bool,
-    /// Send deletes.
+    /// Whether to send delete events.
     pub deletes: bool,
-    /// Send the previous version too.
+    /// Whether to include the previous version in each event.
     pub prev: bool,
 }
 
@@ -58,7 +58,7 @@ pub enum WatchNotification {
         slot: WatchSlot,
         /// The events, in order.
         events: Events,
-        /// The revision for the response header: never below the events.
+        /// The response header revision, which is at least that of the last event.
         revision: Revision,
     },
     /// The revision that the watcher needs next is compacted, so the watcher has ended.
@@ -68,28 +68,28 @@ pub enum WatchNotification {
         /// The compacted revision.
         compacted: Revision,
     },
-    /// Everything up to this revision has been sent: to one watcher, or to all of the stream.
+    /// A progress notification: all events up to `revision` have been sent to one or all watchers of the stream.
     Reached {
         /// The watcher, or `None` for all watchers of the stream.
         slot: Option<WatchSlot>,
-        /// The last revision that is complete.
+        /// The last revision whose events have all been sent.
         revision: Revision,
     },
 }
 
-/// The next message of a stream, for a caller that sends large ones piece by piece.
+/// The next message of a stream, for callers that send large messages incrementally.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Delivery {
     /// A message with at most 32 KiB of events.
     Whole(WatchNotification),
-    /// As [`WatchNotification::Events`], for events that may be of any size.
+    /// Like [`WatchNotification::Events`], for events that may be of any size.
     Streamed {
         /// The watcher.
         slot: WatchSlot,
         /// A cursor over the events.
         events: Box<EventCursor>,
-        /// The revision for the response header: never below the events.
+        /// The response header revision, which is at least that of the last event.
         revision: Revision,
     },
 }
@@ -100,7 +100,7 @@ pub struct Watches {
     hub: WatchHub,
     inbox: Arc<Inbox>,
     watchers: BTreeMap<u64, Watcher>,
-    /// Watchers that read the revision log.
+    /// Lagging watchers, which are catching up from the revision log.
     behind: BTreeSet<u64>,
     /// The lagging watcher that read most recently, for round-robin scheduling.
     last_turn: u64,
@@ -108,21 +108,21 @@ pub struct Watches {
     slowest: [Revision; 2],
     /// The stream's number in the hub.
     stream: u64,
-    /// Taken from the inbox and not returned yet.
+    /// Notifications dequeued from the inbox but not yet delivered.
     queue: VecDeque<QueuedNotification>,
     /// Watchers with an unanswered progress request, and whether there has been another request since.
     asked: BTreeMap<Option<u64>, bool>,
     next_number: u64,
     /// Whether to yield to other tasks because a slice was just read.
     rests: bool,
-    /// An evicted record could not be read: the stream ends, and its client resumes at another member or after the repair.
+    /// Set if an evicted record was unreadable. The stream ends, and the client resumes elsewhere or after the repair.
     is_broken: bool,
 }
 
 #[derive(Debug)]
 struct Watcher {
     selection: Selection,
-    /// The revision that the client asked for, 0 for none. Until the store reaches it, there is no progress to report. As in etcd.
+    /// The requested start revision, or 0. As in etcd, no progress is reported until the store reaches it.
     start: Revision,
     /// The first revision that the watcher has not received.
     next: Revision,
@@ -131,13 +131,13 @@ struct Watcher {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Reads the revision log; the hub sends it nothing yet.
+    /// Catching up from the revision log, and not yet registered with the hub.
     New,
     /// Receives new events from the hub.
     Live,
-    /// Was live, missed events and reads the revision log.
+    /// Missed live events and is catching up from the revision log.
     Missed,
-    /// Cannot continue: the revision that it needs is compacted.
+    /// Cancelled because its next revision is compacted.
     Ended,
 }
 
@@ -206,7 +206,7 @@ impl Watches {
         (WatchSlot(number), now)
     }
 
-    /// Removes a watcher: nothing more is sent for it. False when it does not exist.
+    /// Removes a watcher, so that no further messages are sent for it. Returns false if it does not exist.
     pub fn remove(&mut self, slot: WatchSlot) -> bool {
         let Some(watcher) = self.watchers.remove(&slot.0) else {
             return false;
@@ -254,8 +254,8 @@ impl Watches {
         }
     }
 
-    /// The next message; none when the store is gone or cannot be read. Reads one slice of history at most, but always whole
-    /// revisions: [`Watches::poll_delivery`] does not hold a large one in memory.
+    /// Polls for the next message, yielding `None` if the store is dropped or unreadable. Reads at most one slice of
+    /// history, but always complete revisions. Use [`Watches::poll_delivery`] to avoid buffering a large revision.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<WatchNotification>> {
         loop {
             let (slot, events, revision) = match ready!(self.poll_delivery(context)) {
@@ -282,8 +282,8 @@ impl Watches {
         }
     }
 
-    /// As [`Watches::poll_next`], in bounded memory. The caller must send all events of a cursor before the next message, or end the
-    /// stream.
+    /// Like [`Watches::poll_next`], in bounded memory. The caller must send all events of a cursor before the next
+    /// message, or end the stream.
     pub fn poll_delivery(&mut self, context: &mut Context<'_>) -> Poll<Option<Delivery>> {
         if std::mem::take(&mut self.rests) {
             context.waker().wake_by_ref();
@@ -315,12 +315,12 @@ impl Watches {
         told.map_or(Poll::Pending, |told| Poll::Ready(Some(told)))
     }
 
-    /// The next message; none when the store is gone.
+    /// Waits for the next message. Returns `None` once the store is dropped.
     pub async fn next(&mut self) -> Option<WatchNotification> {
         std::future::poll_fn(|context| self.poll_next(context)).await
     }
 
-    /// How many messages have arrived and were not returned yet.
+    /// Returns the number of queued, undelivered messages.
     #[cfg(test)]
     pub(super) fn waiting(&self) -> usize {
         self.queue.len() + self.inbox.waiting()
@@ -415,7 +415,7 @@ impl Watches {
         ))
     }
 
-    /// Delivers loaded events of whole revisions; nothing if there are none.
+    /// Builds a delivery from the loaded events of complete revisions. Returns `None` if there are no events.
     fn deliver(&self, number: u64, event_batch: Arc<EventBatch>, revision: Revision) -> Option<Delivery> {
         let first = event_batch.events.first()?.record.mod_revision();
         if event_batch.memory_bytes() <= WHOLE_BYTES_MAX {

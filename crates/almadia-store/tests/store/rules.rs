@@ -146,7 +146,7 @@ fn txn_rejects_put_that_reuses_key_it_deleted() {
     }
 }
 
-/// In etcd 3.5 this splits a cluster: one member rejects the transaction, the others write.
+/// In etcd 3.5 this causes divergence: one member rejects the transaction while the others apply it.
 #[test]
 fn write_txn_with_unreadable_range_is_rejected_atomically() {
     let mut script = Script::new();
@@ -200,7 +200,7 @@ fn headers(answer: &TxnResult) -> Vec<i64> {
         .collect()
 }
 
-/// The header of a sub-response shows the revision before the transaction until an operation really writes.
+/// The header of a sub-response shows the revision before the transaction until an operation modifies a key.
 #[test]
 fn sub_response_revision_advances_at_first_write() {
     let mut script = Script::new();
@@ -231,7 +231,7 @@ fn sub_response_revision_advances_at_first_write() {
     assert_eq!(headers(nested), [3]);
 }
 
-/// Compares of nested transactions do not see the outer writes, ranges do.
+/// In a nested transaction, ranges see the outer transaction's writes but compares do not.
 #[test]
 fn nested_compares_see_state_before_txn() {
     let mut script = Script::new();
@@ -286,7 +286,7 @@ fn no_op_command_does_not_advance_revision() {
     assert_eq!((script.revision(), script.all()), (5, vec![]));
 }
 
-/// A delete up to the end of the key space and a put of the same key in one transaction are both done: the key is created anew.
+/// An open-ended range delete followed by a put in the same transaction executes both, which recreates the key.
 #[test]
 fn put_after_delete_in_txn_recreates_key() {
     let mut script = Script::new();
@@ -342,7 +342,7 @@ fn range_rejects_unknown_sort_target() {
     }
 }
 
-/// Seen on etcd 3.5.30: without an order and filters, the limit is applied before sorting by anything but the key.
+/// Observed on etcd 3.5.30: without a sort order or filters, the limit is applied before sorting by a non-key target.
 #[test]
 fn limit_applies_before_sorting_without_sort_order() {
     let mut script = Script::new();
@@ -429,7 +429,7 @@ fn compaction_advances_oldest_readable_revision() {
     assert_eq!(view.sizes().revisions, 3, "a view that is held keeps what it saw");
 }
 
-/// The hash at a revision stays the same, also after compaction, and it depends on the order of changes.
+/// The hash at a revision is stable across compactions and depends on the order of changes.
 #[test]
 fn hash_at_revision_is_stable() {
     let mut script = Script::new();
@@ -480,9 +480,9 @@ fn hash_at_revision_is_stable() {
     assert!(!sealed_before && view.sealed().is_some());
 }
 
-/// Members that applied the same entries have the same hash at a compaction; one different change gives another.
+/// Members with identical logs have the same hash at a compaction, and a single differing change alters it.
 #[test]
-fn sealed_hash_detects_diverged_members() {
+fn compaction_hash_detects_diverged_members() {
     let sealed = |value: &str| {
         let mut script = Script::new();
         script.put("a", value);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-/// The id of an added member.
+/// The ID that the fake backend assigns to an added member.
 pub const ADDED: MemberId = MemberId(0xfeed_0000_0000_0001);
 
 /// A recorded backend request.
@@ -81,12 +81,12 @@ impl FakeMembership {
         tokio::time::sleep(takes).await;
     }
 
-    /// Makes the double a learner, or a voter again.
+    /// Sets whether the fake member is a learner or a voter.
     pub fn be_learner(&self, is_learner: bool) {
         self.state().is_learner = is_learner;
     }
 
-    /// Sets whether the double is a new voter that does not vote yet.
+    /// Sets whether the fake member is a new voter that does not vote yet.
     pub fn await_vote(&self, awaits_vote: bool) {
         self.state().awaits_vote = awaits_vote;
     }

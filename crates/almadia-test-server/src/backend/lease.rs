@@ -1,4 +1,4 @@
-//! Implements the Lease service's part of the double: tokio's clock, no expiry.
+//! Fakes the Lease backend using tokio's clock, without expiring leases.
 
 use super::FakeBackend;
 use almadia_command::LeaseId;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// The first generated ID. One ID is generated twice, to force a retry.
 const FIRST_DRAWN: i64 = 0x5b00;
 
-/// The times of renewals, and the generated ids.
+/// Lease renewal times and ID generation state.
 #[derive(Default)]
 pub struct Leases {
     renewed: Mutex<BTreeMap<LeaseId, Instant>>,

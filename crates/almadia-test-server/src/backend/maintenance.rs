@@ -1,4 +1,4 @@
-//! Implements the Maintenance service's part of the double, with real backups from memory.
+//! Fakes the Maintenance backend, serving real backups from memory.
 
 use super::FakeBackend;
 use almadia_consensus::{NewestView, StorageHandle};

@@ -1,4 +1,4 @@
-//! Implements a backend that is only a store and applies every proposal immediately.
+//! Implements a backend without consensus that applies every proposal immediately.
 
 pub mod cluster;
 mod lease;
@@ -23,7 +23,7 @@ pub const MEMBER: MemberId = MemberId(0x8e9e_05c5_2164_694d);
 /// The term of every entry.
 pub const TERM: Term = Term(3);
 
-/// The faults injected into the double.
+/// The faults injected into the fake backend.
 #[derive(Clone, Debug, Default)]
 pub struct BackendFaults {
     /// Every proposal fails with this error.
@@ -38,7 +38,7 @@ pub struct BackendFaults {
     pub fenced: bool,
     /// The member has not caught up since its start.
     pub behind: bool,
-    /// There is no space.
+    /// The member is out of space.
     pub no_space: bool,
     /// The health that the member reports.
     pub health: Health,
@@ -50,7 +50,7 @@ pub struct FakeBackend {
     views: Views,
     faults: watch::Sender<BackendFaults>,
     leases: lease::Leases,
-    /// The cluster clock; 0 if it has no reading.
+    /// The current cluster time, or 0 if it is unknown.
     time_ms: AtomicU64,
     /// The state of the Cluster service.
     pub cluster: cluster::FakeMembership,
@@ -58,7 +58,7 @@ pub struct FakeBackend {
     pub barriers: AtomicU64,
     /// Number of commands proposed.
     pub proposals: AtomicU64,
-    /// The console's requests for the cluster's state.
+    /// Counters for the console's cluster state requests.
     pub monitors: Arc<overview::MonitorCounts>,
 }
 
@@ -104,7 +104,7 @@ impl FakeBackend {
         self.time_ms.store(time_ms, Ordering::Relaxed);
     }
 
-    /// Sets the cluster clock, and raises the cluster version to the one that keeps times and authors.
+    /// Sets the cluster clock, and raises the cluster version to enable provenance.
     pub fn begin_history(&self, time_ms: u64) {
         self.set_time(time_ms);
         let mut entry = Entry::from(Control::from(ControlKind::RaiseVersion(
@@ -128,7 +128,7 @@ impl FakeBackend {
         }
     }
 
-    /// Applies an entry with the time of the cluster clock.
+    /// Applies an entry, timestamped with the cluster clock.
     pub fn apply(&self, mut entry: Entry) -> AppliedCommand {
         entry.time_ms = self.time_ms.load(Ordering::Relaxed);
         let mut guard = self.store.lock().expect("applying does not panic");

@@ -1,4 +1,4 @@
-//! Implements the console's part of the double: a leader that answers, and an unreachable member.
+//! Fakes the console backend, with a responsive leader and an unreachable member.
 
 use super::{FakeBackend, MEMBER, TERM};
 use almadia_etcd::{
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Counts the requests for the cluster's state, and the monitors.
+/// Counts cluster state polls and open monitors.
 #[derive(Debug, Default)]
 pub struct MonitorCounts {
     /// The number of polls of the cluster state.
@@ -35,7 +35,7 @@ impl OverviewBackend for FakeBackend {
     }
 }
 
-/// Returns an event in the double's log of events.
+/// Returns a sample election event for the fake event log.
 fn elected() -> ReportedEvent {
     ReportedEvent {
         number: 1,

@@ -1,4 +1,4 @@
-//! Implements the Watch service's part of the double.
+//! Fakes the Watch backend.
 
 use super::{BackendFaults, FakeBackend};
 use almadia_etcd::WatchBackend;

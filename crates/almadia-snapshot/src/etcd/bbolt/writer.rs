@@ -26,7 +26,7 @@ pub(crate) struct Layout {
     pages: u64,
 }
 
-/// The unfinished nodes of a bucket: its last leaf, then that leaf's ancestors.
+/// The unfinished nodes of a bucket: its last leaf, followed by that leaf's ancestors.
 #[derive(Default)]
 pub(crate) struct Tree(Vec<Node>);
 
@@ -140,7 +140,7 @@ impl<'a> Writer<'a> {
         )
     }
 
-    /// Returns the root page.
+    /// Writes the tree's unfinished nodes and returns the root page ID.
     fn close(&mut self, mut tree: Tree) -> io::Result<u64> {
         let mut level = 0;
         while level + 1 < tree.0.len() {
@@ -197,7 +197,7 @@ impl Layout {
         self.pages * PAGE_BYTES as u64
     }
 
-    /// The meta pages and the freelist.
+    /// Encodes the meta pages and the freelist.
     pub(crate) fn front(self) -> Vec<u8> {
         let mut front = Vec::new();
         for id in 0..FREELIST_ID {

@@ -1,6 +1,6 @@
-//! Checks each rule on directories that are built here.
+//! Tests data directory validation on synthetic directories.
 //!
-//! The program's tests have directories that etcd wrote.
+//! The binary's tests cover directories written by a real etcd.
 
 use super::wal::{ConfigurationChange, Entry, LeadingFields, Record};
 use super::*;
@@ -154,7 +154,7 @@ fn used_directory_must_be_single_member_and_fully_applied() {
 }
 
 #[test]
-fn empty_wal_file_continues_previous_one() {
+fn empty_wal_file_inherits_last_index_of_previous_file() {
     let wal = Wal::new(0xfeed).numbers(3, 2, 1);
     let read = |applied| {
         EtcdMembership::read(
@@ -168,7 +168,7 @@ fn empty_wal_file_continues_previous_one() {
 }
 
 proptest! {
-    /// Corruption never hides an unapplied request, unless a length becomes 0, which ends the file for etcd too.
+    /// Corruption never hides an unapplied request, except for a zeroed length, which etcd also treats as EOF.
     #[test]
     fn corrupt_wal_is_rejected(at: Index, flipped in 1..=u8::MAX) {
         let mut wal = Wal::used(1);

@@ -1,4 +1,4 @@
-//! Reads where etcd's write-ahead log ends, from its newest file.
+//! Reads the tail of etcd's write-ahead log from its newest file.
 //!
 //! The layout is that of `server/storage/wal` in <https://github.com/etcd-io/etcd> 3.7.1:
 //!
@@ -9,7 +9,7 @@
 //! record: kind, CRC-32C of the data of all records so far, data
 //! ```
 //!
-//! Each file begins with the checksum so far and the ids, and all but the first repeat the Raft state.
+//! Each file begins with the running checksum and the IDs, and all but the first repeat the Raft state.
 
 use bytes::Bytes;
 use prost::Message;
@@ -34,7 +34,7 @@ pub(super) struct WalTail {
     pub(super) member_id: u64,
     pub(super) cluster_id: u64,
     pub(super) last_index: u64,
-    /// An index after which no entry has data. A new leader appends an empty entry.
+    /// Upper bound on the index of the last non-empty entry. A new leader's empty entry does not count.
     pub(super) last_request_index: u64,
     pub(super) snapshot_index: u64,
     /// The members that were added in the first term, as JSON.
@@ -141,7 +141,7 @@ impl WalTail {
     }
 }
 
-/// `None` at the end of the file, or of its written part.
+/// Reads the next record. Returns `None` at the end of the file or of its written part.
 fn read_record(file: &mut impl BufRead) -> Result<Option<Record>, Box<dyn std::error::Error>> {
     if file.fill_buf()?.is_empty() {
         return Ok(None);

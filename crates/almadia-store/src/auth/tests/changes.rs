@@ -66,7 +66,7 @@ fn auth_changes_return_expected_revisions_and_errors() {
     check(state, nothing, Err(No::PermissionNotGiven));
 }
 
-/// The last root user cannot be removed while auth is enabled. Enabling makes no new revision, disabling does.
+/// Also checks that disabling auth increments the auth revision, while enabling it does not.
 #[test]
 fn root_cannot_be_removed_while_auth_is_enabled() {
     let state = &mut with_ann();

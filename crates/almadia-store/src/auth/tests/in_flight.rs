@@ -19,7 +19,7 @@ fn txn_that_compares(key: &str) -> Kind {
     })
 }
 
-/// A command that was proposed before a change and is applied after it.
+/// Covers a command that is proposed before an auth change and applied after it.
 #[test]
 fn command_with_stale_auth_revision_is_rejected() {
     let mut state = with_ann();
@@ -50,7 +50,7 @@ fn command_with_stale_auth_revision_is_rejected() {
     apply_now(&mut state, "ann", put("a", 0)).unwrap();
 }
 
-/// The user is gone, has lost a role, or auth was disabled or enabled.
+/// Covers deleting the user, revoking a role, and disabling or enabling auth.
 #[test]
 fn authorization_uses_user_state_at_apply_time() {
     let mut state = with_ann();
@@ -92,7 +92,7 @@ fn authorization_uses_user_state_at_apply_time() {
     }
 }
 
-/// The cluster's own commands always pass, and no client can send them.
+/// Internal commands are always authorized, and clients cannot send them.
 #[test]
 fn internal_commands_bypass_authorization() {
     use almadia_command::{AlarmChange, AlarmKind, LeaseCheckpoint, LeaseRevoke};

@@ -1,4 +1,4 @@
-//! Tests changes of users and roles through the log, and the permissions that follow.
+//! Tests applying user and role changes, and the resulting permissions.
 
 mod changes;
 mod in_flight;
@@ -18,7 +18,7 @@ pub(super) const READ: i32 = 0;
 pub(super) const WRITE: i32 = 1;
 pub(super) const READ_WRITE: i32 = 2;
 
-/// Applies a command as the cluster itself.
+/// Applies an internal command, bypassing authorization.
 fn force(state: &mut View, kind: impl Into<Kind>) -> Result<CommandResponse, Refusal> {
     let command = Command {
         kind: Some(kind.into()),
@@ -46,7 +46,7 @@ fn apply_as(
     apply::apply(state, Term(1), &command, apply::ResponseMode::Yes)
 }
 
-/// Applies a command as a user that is authenticated now.
+/// Applies a command as a user authenticated at the current auth revision.
 fn apply_now(state: &mut View, user: &str, kind: impl Into<Kind>) -> Result<CommandResponse, Refusal> {
     let revision = state.auth.revision();
     apply_as(state, user, revision, kind)
@@ -160,7 +160,7 @@ fn lease_grant(id: i64) -> Kind {
     Kind::LeaseGrant(LeaseGrant { id, ttl: 60 })
 }
 
-/// Root, and `ann` with the role `r` that may read and write [a, c); auth is enabled.
+/// Returns a state with auth enabled, `root`, and a user `ann` whose role `r` can read and write [a, c).
 fn with_ann() -> View {
     let mut state = View::empty();
     for kind in [

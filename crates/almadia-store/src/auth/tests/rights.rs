@@ -1,6 +1,6 @@
-//! Compares every permission check with a small model that looks at each key by itself.
+//! Compares every permission check with a per-key reference model.
 //!
-//! That is every field of a request that reads, writes or attaches a lease, for every kind of role, alone and in a
+//! Covers every request field that reads, writes or attaches a lease, for every kind of role, alone and in a
 //! transaction.
 
 use super::*;
@@ -36,7 +36,7 @@ const WORLD: [&str; 12] = [
     "\u{7f}\u{7f}",
 ];
 
-/// A lease without keys, one with a key that many users may write, one with a key that few may.
+/// Test leases: one without keys, one with a widely writable key, and one with a restricted key.
 const LEASES: [(i64, &[&str]); 3] = [(5, &[]), (6, &["b"]), (7, &["a", "x"])];
 
 /// Kind, key and range end of each permission; `None` is the role root.
@@ -122,7 +122,7 @@ impl Model {
     }
 }
 
-/// Every operation with every combination of the fields that matter.
+/// Returns every operation with every combination of the fields that affect authorization.
 fn operations() -> Vec<OperationKind> {
     let mut operations = Vec::new();
     for (key, range_end) in SPANS {
@@ -170,7 +170,7 @@ fn operations() -> Vec<OperationKind> {
     operations
 }
 
-/// There are no compares, so the success branch is taken; permissions are needed for the other branch too.
+/// Wraps an operation in one branch of a transaction. The failure branch never runs but still requires permission.
 fn in_txn(kind: OperationKind, success: bool) -> Txn {
     let (mut txn, list) = (Txn::default(), vec![Operation { kind: Some(kind) }]);
     if success {
@@ -181,7 +181,7 @@ fn in_txn(kind: OperationKind, success: bool) -> Txn {
     txn
 }
 
-/// Every position of an operation: alone (where that goes through the log), in either branch, and nested.
+/// Returns commands that contain the operation: standalone (if it is replicated), in either branch, and nested.
 fn placements(kind: &OperationKind) -> Vec<Kind> {
     let mut placed = match kind.clone() {
         OperationKind::Put(put) => vec![Kind::Put(put)],
@@ -200,7 +200,7 @@ fn placements(kind: &OperationKind) -> Vec<Kind> {
     placed
 }
 
-/// Compares of every target, alone and in nested transactions of either branch.
+/// Returns transactions with every compare target, both top-level and nested in either branch.
 fn compares() -> Vec<Kind> {
     let targets = [
         None,

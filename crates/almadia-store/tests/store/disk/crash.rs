@@ -102,7 +102,7 @@ impl Work {
         self.checkpoint();
     }
 
-    /// Opens what a power loss after `step` calls left, and checks the state.
+    /// Recovers the disk image left by a power loss after `step` operations, and checks the state.
     fn check(&self, step: usize, image: &MemDisk, loss: Loss) {
         let what = format!("after {step} calls, {loss:?}");
         let (disk_store, mut store) = open(image, small()).unwrap_or_else(|error| panic!("{what}: {error}"));
@@ -145,7 +145,7 @@ impl Work {
     }
 }
 
-/// Crashes after every disk operation, losing all, none or some of the unsynced data and names.
+/// Crashes after every disk operation, losing all, none or some of the unsynced data and directory entries.
 #[test]
 fn crash_at_any_point_recovers_complete_state() {
     let mut work = Work::new();

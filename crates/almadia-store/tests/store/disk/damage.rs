@@ -56,7 +56,6 @@ fn check_open(disk: &MemDisk, older: &State, newest: &State, what: &str) {
     }
 }
 
-/// Checksums cover each bit of each file.
 #[test]
 fn every_bit_flip_is_detected() {
     let (member, older, newest) = two_checkpoints();
@@ -124,7 +123,7 @@ fn corrupt_manifest_is_skipped_and_repaired() {
     );
 }
 
-/// Segments that only the older manifest names stay as long as it may be needed as a fallback.
+/// Segments referenced only by the previous manifest are kept while it may be needed as a fallback.
 #[test]
 fn rewrite_keeps_segments_of_previous_manifest() {
     let (mut member, ..) = two_checkpoints();
@@ -149,7 +148,7 @@ fn rewrite_keeps_segments_of_previous_manifest() {
     assert_eq!(member.state(), newest);
 }
 
-/// Segments without a manifest are not an empty store.
+/// Segments without a manifest must not be mistaken for an empty store.
 #[test]
 fn open_fails_without_manifest() {
     let (member, ..) = two_checkpoints();
@@ -160,8 +159,8 @@ fn open_fails_without_manifest() {
     assert!(matches!(error, StorageError::ManifestMissing(_)), "{error}");
 }
 
-/// A file of a newer release gives an error with its name, even where an older manifest would be usable: the older one would undo
-/// checkpoints that the newer release acknowledged.
+/// Opening fails with the name of the newer-format file even if an older manifest is usable, because falling back would
+/// undo checkpoints that the newer release acknowledged.
 #[test]
 fn open_rejects_newer_format() {
     let (member, ..) = two_checkpoints();

@@ -26,7 +26,7 @@ const OPERATIONS: [Operation; 11] = [
 /// A member with checkpoints that may fail.
 struct Work {
     member: Member,
-    /// The states that a start may find: the last acknowledged one, then those that failed since.
+    /// The states that recovery may yield: the last acknowledged checkpoint, followed by any later failed ones.
     possible: Vec<State>,
     failures: usize,
 }
@@ -186,7 +186,7 @@ fn check(operation: Operation, failure: Failure, forever: bool) {
     assert!(met > 0);
 }
 
-/// Each call of each kind fails once with EIO.
+/// Injects one EIO error into each disk operation in turn.
 #[test]
 fn recovers_from_io_error_in_any_operation() {
     for operation in OPERATIONS {
@@ -209,8 +209,8 @@ fn recovers_from_full_volume() {
     check(Operation::Write, Failure::ShortWrite { bytes: 13 }, false);
 }
 
-/// After a failed sync of the directory, the rename of a manifest may survive a power loss although it was undone: the files that it names
-/// must still exist.
+/// After a failed sync of the directory, the rename of a manifest may survive a power loss although it was undone: the
+/// files that it references must still exist.
 #[test]
 fn possibly_committed_manifest_keeps_its_segments() {
     for seed in 0..200 {

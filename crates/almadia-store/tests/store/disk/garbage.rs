@@ -1,4 +1,4 @@
-//! Tests that disk space is freed: few files, at most about twice the live bytes.
+//! Tests that garbage collection leaves few files, at most about twice the live data size.
 
 use crate::disk::common::{Member, delete, delete_all, noise, put, small};
 use almadia_command::Revision;
@@ -35,7 +35,7 @@ fn check(member: &mut Member, disk_bytes_max: u64) {
     assert_eq!(member.restart(), expected);
 }
 
-/// Overwrites the same keys again and again, as leases and node heartbeats do.
+/// Overwrites the same keys repeatedly, as leases and node heartbeats do.
 #[test]
 fn overwritten_versions_are_reclaimed() {
     let mut member = Member::new(options());
@@ -56,8 +56,8 @@ fn overwritten_versions_are_reclaimed() {
     check(&mut member, 20 * 250 * 3);
 }
 
-/// Creates and deletes keys, as events do, next to keys that stay. The tombstones must go too, although the oldest segment, to which they
-/// might apply, is mostly live.
+/// Creates and deletes short-lived keys, like Kubernetes events, alongside permanent ones. Their tombstones must be
+/// reclaimed even though the oldest segment, which they might apply to, is mostly live.
 #[test]
 fn tombstones_do_not_accumulate() {
     let mut member = Member::new(options());
@@ -104,8 +104,8 @@ fn deleting_all_keys_shrinks_files() {
     check(&mut member, 2000);
 }
 
-/// A compacted store whose segments have these numbers of keys, of which `is_deleted` selects some by their position. Its
-/// volume has room for `free_keys` more.
+/// Builds a compacted store with the given key count per segment, after deleting the keys selected by `is_deleted`. Its
+/// volume has room for `free_keys` more keys.
 fn on_a_full_volume(segments: &[u64], is_deleted: fn(u64) -> bool, free_keys: u64) -> (Member, MemDisk) {
     const VALUE_BYTES: u64 = 2000;
     let disk = MemDisk::new();
@@ -292,7 +292,7 @@ fn changes_at_compacted_revision_are_retained() {
     assert_eq!(deletions(&mut member), 0);
 }
 
-/// A quarter of the keys are overwritten and compacted: too little garbage for the background to rewrite a segment.
+/// Builds a store with a quarter of its keys overwritten and compacted, too few to trigger a background rewrite.
 fn with_some_garbage() -> Member {
     let mut member = Member::new(options());
     for key in 0..400 {

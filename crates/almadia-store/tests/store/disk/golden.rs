@@ -65,7 +65,7 @@ fn open_files(segment: &str, manifest: &str) -> Store {
     open(&disk, small()).unwrap().1
 }
 
-/// Released files must stay readable even if the written format changes.
+/// Files from earlier releases must remain readable even if the current format changes.
 #[test]
 fn golden_files_are_readable() {
     let mut store = open_files(SEGMENT, MANIFEST);

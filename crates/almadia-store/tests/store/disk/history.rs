@@ -76,7 +76,7 @@ impl TimestampedStore {
         self.store.publish()
     }
 
-    /// The bytes of a backup.
+    /// Creates a backup and returns its bytes.
     pub fn backup(&mut self) -> Vec<u8> {
         let archive = ArchiveSource::new(self.disk_store.snapshot(&self.store.publish()).unwrap());
         let mut bytes = Vec::new();
@@ -95,7 +95,7 @@ impl TimestampedStore {
     }
 }
 
-/// The author of [`TimestampedStore::apply`].
+/// Returns the encoded author that [`TimestampedStore::apply`] uses.
 pub fn al() -> Bytes {
     Author::client("al", "", "192.0.2.1:50000").encode_bytes()
 }
@@ -257,7 +257,7 @@ fn lease_expiry_is_recorded_as_revision_cause() {
 }
 
 #[test]
-fn announcement_is_consumed_once_across_restart() {
+fn membership_provenance_is_used_once_across_restart() {
     let mut dated = TimestampedStore::raised();
     dated.apply(Control::from(ControlKind::AnnounceMembership(
         MembershipAnnouncement::default(),
@@ -276,7 +276,7 @@ fn announcement_is_consumed_once_across_restart() {
 }
 
 #[test]
-fn leases_do_not_displace_audit_events() {
+fn lease_events_do_not_evict_audit_events() {
     let mut dated = TimestampedStore::raised();
     dated.apply(add_user("u"));
     let author = Author::client(&"n".repeat(100_000), "", "").encode_bytes();
@@ -441,7 +441,7 @@ fn repair_preserves_delete_provenance_after_failed_requests() {
     assert_eq!(dated_deletions(&repair_from(dated, &peer)), [true; 4]);
 }
 
-/// A member without peers must not wait forever for data that only the history needs.
+/// A member without peers must not block forever on missing provenance.
 #[test]
 fn repair_drops_only_abandoned_provenance() {
     let (mut dated, peer) = damaged_deletions();

@@ -70,7 +70,7 @@ fn defragment(disk_store: &mut DiskStore, view: &View) -> Result<bool, StorageEr
     Ok(has_more)
 }
 
-/// A member, the store as it would be without any disk, and the last checkpoint's state.
+/// A member under test, an in-memory reference store, and the last checkpointed state.
 struct Run {
     member: Member,
     checkpointed: State,
@@ -145,7 +145,7 @@ impl Run {
         );
     }
 
-    /// Sends the state to another member, which already has one.
+    /// Sends a snapshot to another member, replacing that member's existing state.
     fn transfer(&mut self) {
         let view = self.member.view();
         let source = self.member.disk_store.snapshot(&view).unwrap();

@@ -1,4 +1,4 @@
-//! Tests that a store stays within its budget, and what its reads cost then.
+//! Tests memory budget enforcement and the I/O cost of reading evicted records.
 
 use crate::disk::common::{TERM, compact, delete, delete_all, noise, put};
 use almadia_command::{Command, Kind, LeaseGrant, LeaseRevoke, LogIndex, Put, Range, Revision};
@@ -114,7 +114,7 @@ fn large_dataset_stays_within_budget_across_restart() {
     }
 }
 
-/// As Kubernetes does: it lists everything, then renews leases beside new events, and watches with previous values.
+/// Mimics Kubernetes: lists all keys, then renews leases and creates events while watching with previous values.
 #[test]
 fn frequently_written_key_stays_resident_after_list() {
     const LEASES: u64 = 40;
@@ -139,7 +139,7 @@ fn frequently_written_key_stays_resident_after_list() {
 }
 
 impl PagedStore {
-    /// A store of many times the budget, with deletions and overwrites, checkpointed and with its key files.
+    /// Builds a checkpointed store far larger than the budget, with deletions, overwrites and key files.
     fn with_key_files() -> Self {
         let mut paged = Self::filled(6000, 5000);
         (0..100).for_each(|number| paged.apply(&delete(&key(number * 7))));
@@ -165,7 +165,7 @@ impl PagedStore {
     }
 }
 
-/// The flipped bit shows that the start has not read the segment.
+/// Flips a bit in a segment to prove that startup does not read it.
 #[test]
 fn startup_skips_cold_segments_and_read_detects_corruption() {
     let mut paged = PagedStore::with_key_files();
@@ -414,7 +414,7 @@ fn large_response(watches: &mut Watches) -> Box<EventCursor> {
     }
 }
 
-/// The previous values of one revision may be many times the budget.
+/// The previous values of a single revision may far exceed the memory budget.
 #[test]
 fn large_delete_is_streamed_to_watcher() {
     let mut paged = PagedStore::filled(4000, 4000);
@@ -550,7 +550,7 @@ fn store_evicts_values_before_installing_snapshot() {
     );
 }
 
-/// Automatic compaction waits for this.
+/// Automatic compaction waits until no reclamation is pending.
 #[test]
 fn reclaim_stays_pending_until_space_is_freed() {
     let mut paged = PagedStore::filled(2000, 10);

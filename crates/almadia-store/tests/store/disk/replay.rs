@@ -1,4 +1,4 @@
-//! Tests restores of a backup with later changes, and that bad input is rejected.
+//! Tests replaying changes on top of a backup, and rejection of invalid input.
 
 use crate::disk::common::{delete, noise, open, put, small};
 use crate::disk::history::{TimestampedStore, add_user, al, grant, put_leased, quota};
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use std::sync::Arc;
 
-/// A backup at revision 3 and event 1, all changes up to revision 6 and event 4, and the state there.
+/// Returns a backup at revision 3 and event 1, the changes up to revision 6 and event 4, and the final state.
 fn archived() -> (Vec<u8>, Vec<ReplayedChange>, Arc<View>) {
     let mut dated = TimestampedStore::raised();
     dated.apply(put("a", &noise(1, 400)));

@@ -1,4 +1,4 @@
-//! Tests sending a snapshot: it resumes after interruptions and is installed as a whole.
+//! Tests that snapshot transfers resume after interruptions and are installed atomically.
 
 use std::sync::Arc;
 
@@ -105,7 +105,7 @@ fn aborted_transfer_preserves_old_state() {
     }
 }
 
-/// A wrong byte anywhere is detected, and the receiver keeps its state.
+/// Any corrupt byte is detected, and the receiver's state is unchanged.
 #[test]
 fn corrupt_transfer_is_rejected() {
     let (_sender, source, _) = sender();
@@ -155,7 +155,7 @@ fn misplaced_chunks_are_rejected_without_effect() {
     assert!(SnapshotSink::begin(Arc::new(member.disk.clone()), b"garbage").is_err());
 }
 
-/// The sender's segments may have the same names as other segments here. Those must not be touched before the new state is in place.
+/// Received segments may have the same names as local ones, which must stay intact until the snapshot is installed.
 #[test]
 fn transfer_does_not_overwrite_files_with_same_name() {
     let (mut member, mut other) = (Member::new(small()), Member::new(small()));

@@ -1,4 +1,4 @@
-//! Compares times, authors, pages of changes and restores to a point with the model.
+//! Compares provenance, change pagination and point-in-time restores with the model.
 
 use super::paged::{MaintenanceAction, Member, chore};
 use super::*;
@@ -191,7 +191,7 @@ proptest! {
         }
     }
 
-    /// A backup with the later changes gives the model's state at any point, also without a prefix.
+    /// Replaying changes onto a backup yields the model's state at any revision, including with an excluded prefix.
     #[test]
     fn point_in_time_restore_matches_model(history in history(), start: Index, stops: [Index; 3], reads in reads()) {
         let (before, after) = history.split_at(start.index(history.len()));

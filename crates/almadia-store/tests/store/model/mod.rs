@@ -25,7 +25,7 @@ const TERM: Term = Term(reference::MODEL_TERM);
 #[derive(Clone, Debug)]
 struct Step {
     command: Command,
-    /// Revisions that compaction handles afterwards.
+    /// Size in revisions of the compaction slice that runs after the command.
     slice: usize,
     publish: bool,
     /// Whether to retain the view and check it again at the end.
@@ -49,7 +49,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     vec(step, 1..60)
 }
 
-/// Ranges and transactions that are read from views.
+/// Ranges and read-only transactions to run against each view.
 #[derive(Clone, Debug)]
 struct Reads {
     ranges: Vec<Range>,
@@ -239,8 +239,7 @@ fn finish_compaction(store: &mut Store) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(160))]
 
-    /// Every outcome and every read agrees with the model; a kept view never changes; compaction shows only in
-    /// the sizes.
+    /// All outcomes and reads match the model, retained views never change, and compaction slices affect only sizes.
     #[test]
     fn store_matches_model(steps in steps(), reads in reads()) {
         let mut model = Reference::new();
@@ -340,7 +339,7 @@ proptest! {
     }
 }
 
-/// Membership and empty entries move the applied position and nothing else.
+/// Membership and empty entries advance the applied index without changing the data.
 #[test]
 fn entries_without_command_advance_applied_index() {
     let mut store = Store::empty();

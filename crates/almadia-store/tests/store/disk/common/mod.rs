@@ -28,7 +28,7 @@ pub fn small() -> Options {
     }
 }
 
-/// Bytes that do not compress.
+/// Generates incompressible bytes.
 pub fn noise(seed: u64, len: usize) -> Vec<u8> {
     TestRng::new(seed).bytes(len)
 }
@@ -47,7 +47,7 @@ pub fn put(key: &str, value: &[u8]) -> Command {
     .into()
 }
 
-/// Deletes one key.
+/// Builds a command that deletes one key.
 pub fn delete(key: &str) -> Command {
     let key = Bytes::copy_from_slice(key.as_bytes());
     Kind::DeleteRange(DeleteRange {
@@ -57,7 +57,7 @@ pub fn delete(key: &str) -> Command {
     .into()
 }
 
-/// Deletes everything.
+/// Builds a command that deletes all keys.
 pub fn delete_all() -> Command {
     let (key, range_end) = (Bytes::from_static(&[0]), Bytes::from_static(&[0]));
     Kind::DeleteRange(DeleteRange {
@@ -68,7 +68,7 @@ pub fn delete_all() -> Command {
     .into()
 }
 
-/// Several puts in one revision.
+/// Builds a transaction that puts several keys in one revision.
 pub fn put_together(pairs: &[(String, Vec<u8>)]) -> Command {
     let success = pairs.iter().map(|(key, value)| {
         let Some(Kind::Put(put)) = put(key, value).kind else {
@@ -94,7 +94,7 @@ pub fn compact(revision: i64) -> Command {
     .into()
 }
 
-/// Everything that reads can see in a view, and the data stored next to the keys.
+/// The observable state of a view: its readable data and its metadata.
 #[derive(Clone, Debug, PartialEq)]
 pub struct State {
     pub applied: (LogIndex, Term),
@@ -107,7 +107,7 @@ pub struct State {
     pub live_bytes: u64,
 }
 
-/// Collects everything that reads can see in a view.
+/// Captures the observable state of a view.
 pub fn state_of(view: &View) -> State {
     let everything = Range {
         key: Bytes::from_static(&[0]),
@@ -203,19 +203,19 @@ impl Member {
         self.store.revision().0
     }
 
-    /// The state that a restart right after a checkpoint must find.
+    /// Returns the state that a restart would have to recover if a checkpoint were taken now.
     pub fn state(&mut self) -> State {
         state_of(&self.view())
     }
 
-    /// Makes a checkpoint; returns its state.
+    /// Writes a checkpoint and returns the checkpointed state.
     pub fn checkpoint(&mut self) -> Result<State, StorageError> {
         let view = self.view();
         self.disk_store.checkpoint(&view)?;
         Ok(state_of(&view))
     }
 
-    /// Compacts and runs compaction to its end.
+    /// Compacts at `revision` and runs the compaction to completion.
     pub fn compact(&mut self, revision: i64) {
         self.apply(compact(revision));
         while self.store.compact_slice(100) {}
@@ -232,7 +232,7 @@ impl Member {
         panic!("collecting garbage does not come to an end");
     }
 
-    /// Restarts from the disk as it is, without a checkpoint; returns the state that was found.
+    /// Restarts without writing a checkpoint. Returns the recovered state.
     pub fn restart(&mut self) -> State {
         let (disk_store, store) = open(&self.disk, self.options).expect("the state opens");
         (self.disk_store, self.store) = (disk_store, store);
