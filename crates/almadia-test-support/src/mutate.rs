@@ -1,4 +1,4 @@
-//! Mutates valid inputs for a while, without knowing their format.
+//! Fuzzes decoders with format-agnostic mutations of valid inputs.
 
 use crate::TestRng;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -6,7 +6,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// Maximum size of the corpus. At the limit, a new input replaces an old one.
 const POOL_MAX: usize = 500;
-/// Maximum input length.
 const BYTES_MAX: usize = 64 * 1024;
 const MUTATIONS_MAX: u64 = 6;
 /// Boundary values that often trigger bugs.
@@ -28,7 +27,7 @@ fn number_from(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-/// Feeds a decoder, which returns whether it accepted. It must accept the valid inputs.
+/// Fuzzes `decode`, which returns whether it accepted its input. It must accept every input in `valid`.
 pub fn fuzz(name: &str, valid: Vec<Vec<u8>>, mut decode: impl FnMut(&[u8]) -> bool) {
     for input in &valid {
         assert!(decode(input), "{name}: a valid input is refused: {input:02x?}");

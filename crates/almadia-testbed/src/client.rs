@@ -1,4 +1,4 @@
-//! Calls one member directly, without retries: each response is that member's own.
+//! Sends requests to a single member, without retries or failover.
 
 use almadia_client::cluster::{Service, connect, patient_request};
 use almadia_client::global::{Address, address};
@@ -15,7 +15,7 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// Keys per page: enough to be fast, few enough for every message limit.
+/// Number of keys per page, small enough to stay within message size limits.
 const PAGE_KEYS: i64 = 1000;
 
 /// Timeout for connecting, and for logging in.
@@ -30,10 +30,10 @@ pub struct MemberClient {
     connection: Connection,
 }
 
-/// All pairs under a prefix at one revision.
+/// All key-value pairs under a prefix at one revision.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Contents {
-    /// The revision of all pages.
+    /// The revision at which all pages were read.
     pub revision: i64,
     /// The pairs, in key order.
     pub pairs: Vec<KeyValue>,
@@ -71,7 +71,7 @@ impl MemberClient {
         self.channel.clone()
     }
 
-    /// The connection with the user's token.
+    /// Returns the connection, which carries the user's auth token.
     pub fn connection(&self) -> Connection {
         self.connection.clone()
     }
@@ -174,7 +174,7 @@ impl MemberClient {
     }
 }
 
-/// The end of the range of a prefix, which must not end with the byte 255.
+/// Returns the exclusive range end for `prefix`, whose last byte must not be 0xff.
 pub fn after_prefix(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
     *end.last_mut().expect("a prefix has a letter") += 1;

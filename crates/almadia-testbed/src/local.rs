@@ -31,11 +31,11 @@ pub struct Plan {
     pub directory: PathBuf,
     /// The number of members.
     pub members: usize,
-    /// Each member's flags besides name, addresses and directory.
+    /// Extra command-line flags for every member.
     pub arguments: Vec<String>,
 }
 
-/// One member as a process.
+/// A member that runs as a local process.
 #[derive(Debug)]
 pub struct LocalMember {
     /// The member's name, such as `almadia-0`.
@@ -188,7 +188,7 @@ impl LocalCluster {
         self.start_as(ordinal, command)
     }
 
-    /// Starts a member with another command line.
+    /// Starts a member with a custom command line.
     ///
     /// # Errors
     /// The process cannot be started.
@@ -243,7 +243,7 @@ impl LocalCluster {
         self.members[ordinal].process.as_ref().map(Child::id)
     }
 
-    /// Kills members at once, like `kill -9`; sends all signals before it waits.
+    /// Sends SIGKILL to all the given members, then waits for them to exit.
     pub fn kill(&mut self, ordinals: &[usize]) {
         for ordinal in ordinals {
             if let Some(process) = &mut self.members[*ordinal].process {
@@ -356,7 +356,7 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Lets the running processes continue after this value is dropped.
+    /// Detaches the processes, so that they keep running after the cluster is dropped.
     pub fn let_go(&mut self) {
         for member in &mut self.members {
             member.process = None;
@@ -398,7 +398,7 @@ pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     Ok(ports)
 }
 
-/// The first of ten free ports that differ only in the last digit.
+/// Finds ten free ports that differ only in the last digit, and returns the first.
 fn free_block() -> io::Result<u16> {
     (0..PORTS / (2 * BLOCK))
         .map(|_| next_port(2 * BLOCK).next_multiple_of(BLOCK))
@@ -406,7 +406,7 @@ fn free_block() -> io::Result<u16> {
         .ok_or_else(|| io::Error::other("cannot find ten consecutive free ports on 127.0.0.1"))
 }
 
-/// The next ports to try: different for processes that search at the same time, and increasing within one.
+/// Returns the first of the next `count` candidate ports. A PID-based offset avoids collisions between processes.
 fn next_port(count: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let process_offset = (std::process::id().wrapping_mul(97) % u32::from(PORTS)) as u16;

@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Timeout for reading all of a member's data.
 const READ_MAX: Duration = Duration::from_secs(30);
 
-/// The members' statuses, in their order.
+/// The status of each member, indexed by ordinal.
 pub type Statuses = Vec<Result<StatusResponse, String>>;
 
 /// The leader, according to the members.
@@ -30,10 +30,10 @@ pub struct Leader {
     pub term: u64,
 }
 
-/// The members of a cluster by their client addresses.
+/// A client-side handle to the members of a cluster.
 #[derive(Clone)]
 pub struct RemoteCluster {
-    /// The members with their names.
+    /// The name and client address of each member.
     members: Vec<(String, Address)>,
     login: Option<Arc<Login>>,
     ask_max: Duration,
@@ -72,7 +72,7 @@ impl RemoteCluster {
         Ok(Self::new(members, None))
     }
 
-    /// Reads the status of all members at once.
+    /// Fetches the status of all members concurrently.
     pub async fn statuses(&self) -> Statuses {
         let addresses = self.members.iter().map(|(_, address)| address.clone()).collect();
         let asked = status::ask_as(addresses, self.ask_max, self.login.clone()).await;
@@ -164,7 +164,7 @@ impl RemoteCluster {
     }
 }
 
-/// Repeats an attempt until it succeeds; after `limit` its last error is returned.
+/// Retries `attempt` until it succeeds, or returns its last error once `limit` has elapsed.
 pub(crate) async fn retry<T, E, F>(limit: Duration, mut attempt: impl FnMut() -> F) -> Result<T, E>
 where
     F: Future<Output = Result<T, E>>,
@@ -204,7 +204,7 @@ pub fn agreed_leader(statuses: &Statuses) -> Option<Leader> {
     (statuses.iter().flatten().filter(agrees).count() > statuses.len() / 2).then_some(leader)
 }
 
-/// The revision of every member, if all respond with the same one and have applied everything that they know to be committed.
+/// Returns the members' common revision, if they all agree and have applied up to their commit index.
 pub fn same_revision(statuses: &Statuses) -> Option<i64> {
     let mut revisions = Vec::with_capacity(statuses.len());
     let mut committed = 0;

@@ -1,6 +1,6 @@
-//! Writes through many clients at once, and stores exactly which writes were acknowledged.
+//! Runs concurrent writers and records which writes were acknowledged.
 //!
-//! A write of unknown outcome is stored as such and never counts as acknowledged.
+//! Writes with an unknown outcome are recorded separately.
 
 use almadia_client::cluster::{Cluster, RetryPolicy, patient_request};
 use almadia_client::error::CommandError;
@@ -32,7 +32,7 @@ pub struct AcknowledgedWrite {
     pub at: Instant,
 }
 
-/// The results of stopped writers.
+/// The recorded outcomes of all writes.
 #[derive(Debug, Default)]
 pub struct WriteHistory {
     /// The acknowledged writes, by key.
@@ -45,15 +45,15 @@ pub struct WriteHistory {
     pub violations: Vec<String>,
 }
 
-/// Running writers.
+/// A handle to a group of running writers.
 pub struct Writers {
     stop: watch::Sender<bool>,
     tasks: JoinSet<WriteHistory>,
 }
 
 impl Writers {
-    /// Starts `count` writers; each writes new keys `PREFIX/WRITER/NUMBER` one after the other through all members, until
-    /// they are stopped.
+    /// Starts `count` writers; each writes new keys `PREFIX/WRITER/NUMBER` one after the other through all members,
+    /// until they are stopped.
     ///
     /// # Errors
     /// The URLs are invalid.
@@ -99,7 +99,7 @@ impl Writers {
         Self { stop, tasks }
     }
 
-    /// Lets each writer finish its write and collects the results.
+    /// Stops the writers after their in-flight writes complete, and returns their history.
     pub async fn stop(self) -> WriteHistory {
         // Fails only without writers, and they stop only after this.
         let _ = self.stop.send(true);
@@ -173,14 +173,13 @@ impl WriteHistory {
         }
     }
 
-    /// The longest time after `from` without an acknowledgement, up to the last one.
+    /// Returns the longest gap between acknowledged writes after `from`.
     pub fn longest_silence_after(&self, from: Instant) -> Option<Duration> {
         let times = self.acknowledged.values().map(|acknowledged| acknowledged.at);
         longest_silence(times.filter(|at| *at > from).chain([from]))
     }
 
-    /// The errors in a member's data under the writers' prefix: acknowledged writes that are missing or changed, and keys that no
-    /// writer wrote.
+    /// Compares a member's data with the history. Reports missing or altered acknowledged writes, and unexpected keys.
     pub fn compare(&self, pairs: &[KeyValue]) -> Vec<String> {
         let held: BTreeMap<&[u8], &KeyValue> = pairs.iter().map(|pair| (pair.key.as_ref(), pair)).collect();
         let mut wrong = Vec::new();
@@ -257,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn longest_gap_is_measured_from_disturbance() {
+    fn longest_write_gap_is_measured_from_fault_time() {
         let start = Instant::now();
         let history = history(start);
         let from = start + Duration::from_millis(15);

@@ -22,7 +22,7 @@ use almadia_wal::{Entry, EntryKind, GroupStats, LogId, Observer, Options, Wal, s
 use bytes::Bytes;
 use hdrhistogram::Histogram;
 
-/// The duration of each step of a group, in nanoseconds.
+/// The duration of each group commit phase, in nanoseconds.
 struct Times {
     write: Histogram<u64>,
     sync: Histogram<u64>,

@@ -14,17 +14,17 @@ use bytes::Bytes;
 use crate::format::{FRAME_CRC_END, Frame};
 use crate::segment::Segment;
 
-/// CRC32C's polynomial, lowest power first.
+/// The CRC32C polynomial, in reversed bit order.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// The bits of a frame's header that identify it and contain its length: magic, salt and length. If one of them is wrong, the range of the
-/// checksum is unknown, so each of them is tried.
+/// Returns the bit positions of the magic, salt and length in a frame header. A flip in these leaves the checksummed
+/// range unknown, so each bit is tried in turn.
 fn framing_bits() -> impl Iterator<Item = usize> {
     (0..4 * 8).chain(8 * 8..20 * 8)
 }
 
 impl Segment {
-    /// Returns the frame at `offset` as it was written, and the bit that had flipped. None unless exactly one bit is wrong.
+    /// Returns the repaired frame at `offset` and the position of the flipped bit, if exactly one bit is wrong.
     pub(crate) fn repair_frame(&self, offset: u64) -> Result<Option<(Frame, usize)>, DiskError> {
         let Some(mut start) = self.read_block(offset)? else {
             return Ok(None);
@@ -53,8 +53,8 @@ fn flip(bytes: &mut [u8], bit: usize) {
     bytes[bit / 8] ^= 1 << (bit % 8);
 }
 
-/// The bit of a frame of this length that changes its checksum by `difference`. There is at most one: a 32-bit checksum distinguishes all
-/// bits of a frame.
+/// Finds the bit whose flip changes the checksum of a frame of this length by `difference`. The result is unique,
+/// because every single-bit error in a frame gives a distinct 32-bit checksum.
 fn find_bit(frame_bytes: usize, difference: u32) -> Option<usize> {
     if difference.is_power_of_two() {
         // The flipped bit is in the checksum itself.

@@ -1,8 +1,8 @@
-//! Stores the commit index in `wal/COMMITTED` while no frame can carry it.
+//! Stores the commit index in `wal/COMMITTED` while the log is idle.
 //!
-//! A frame carries the committed hint of the entries before it, so the last entries before a pause have none. This file has it. It is
-//! overwritten in place and synced only when the log closes: it survives the death of the process, and may be old, torn or missing after a
-//! power loss. No acknowledgement depends on it, so its errors stop nothing: the hint in the frames applies then.
+//! A frame's commit hint covers only earlier entries, so this file covers the last ones. It is overwritten in place and
+//! synced only on close: it survives a process crash, but may be stale, torn or missing after a power loss. No
+//! acknowledgement depends on it, so errors are not fatal, and recovery falls back to the hint in the frames.
 
 use almadia_command::planted::Mutant;
 use almadia_disk::{Disk, DiskError, DiskFile};
@@ -16,7 +16,7 @@ pub(crate) const COMMIT_FILE: &str = "wal/COMMITTED";
 
 const MAGIC: [u8; 4] = *b"AWC1";
 
-/// Magic, salt of the newest segment, term, index, CRC32C.
+/// Size of the record: magic, salt of the newest segment, term, index and CRC32C.
 const RECORD_BYTES: usize = 32;
 
 /// Writes the commit file.
@@ -24,7 +24,7 @@ const RECORD_BYTES: usize = 32;
 pub(crate) struct CommitFile {
     /// Opened on the first write, so that startup needs no free space.
     file: Option<Box<dyn DiskFile>>,
-    /// The last hint that a write was attempted for. A failed write is not repeated before there is a newer hint.
+    /// The hint of the last write attempt. A failed write is not retried until there is a newer hint.
     pub attempted: Option<LogId>,
     pub needs_sync: bool,
 }

@@ -8,11 +8,11 @@ use almadia_disk::DiskError;
 /// An error from a WAL operation.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WalError {
-    /// The disk failed. After a failed write this is final, see [`WalError::Stopped`].
+    /// A disk I/O error. Write failures are permanent; see [`WalError::Stopped`].
     #[error("WAL I/O error: {0}")]
     Disk(Arc<DiskError>),
-    /// Acknowledged bytes have changed. The member must not continue with this directory: it could vote without entries that it has
-    /// acknowledged. After wiping the directory, it may join again as a learner.
+    /// Acknowledged data is corrupt. The member must not reuse this directory, because it could vote while missing
+    /// acknowledged entries. It may rejoin as a learner once the directory is wiped.
     #[error(
         "the WAL is corrupt: {file} at byte {offset}: {what}. Do not reuse this data directory: replace the member, or restore a backup if the cluster has no other member"
     )]
@@ -24,7 +24,7 @@ pub enum WalError {
         /// Description of the corruption.
         what: &'static str,
     },
-    /// Written by a newer release.
+    /// The segment was written in a newer, unsupported format.
     #[error(
         "{file} has WAL format version {version}, but this release supports only versions up to {known}; run a newer release"
     )]

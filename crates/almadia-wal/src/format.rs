@@ -8,27 +8,27 @@ use bytes::Bytes;
 
 use crate::types::{Entry, EntryKind, LogId, LogMetadata, Vote};
 
-/// Frames start at multiples of this, so that acknowledged bytes are never written again.
+/// Frame alignment, which ensures that a block with acknowledged data is never rewritten.
 pub(crate) const BLOCK_BYTES: usize = 4096;
-/// The first block of a segment.
+/// Size of the segment header, which occupies the first block.
 pub(crate) const HEADER_BYTES: u64 = BLOCK_BYTES as u64;
 /// The format that this release writes, and the newest that it reads.
 pub(crate) const FORMAT_VERSION: u32 = 1;
 
 const HEADER_MAGIC: &[u8; 8] = b"ALMADWAL";
-/// Magic, version and the checksum at the block's end keep their positions in every future format.
+/// Offset of the header checksum. The magic, version and checksum must keep their offsets in all future formats.
 const HEADER_CRC_AT: usize = BLOCK_BYTES - 4;
 const FLAG_VOTED: u32 = 1;
 const FLAG_VOTE_COMMITTED: u32 = 2;
 
 const FRAME_MAGIC: &[u8; 4] = b"AWFR";
-/// The length of a frame's fixed part.
+/// Size of a frame header.
 pub(crate) const FRAME_HEADER_BYTES: usize = 40;
-/// The checksum covers everything after itself, padding included.
+/// End offset of the frame checksum, which covers all following bytes, including padding.
 pub(crate) const FRAME_CRC_END: usize = 8;
-/// The second checksum uses another polynomial and covers the same bytes except itself. Only bit repair checks it.
+/// Offset of the secondary checksum, used only for bit repair. It covers the same data with another polynomial.
 const SECOND_CRC_AT: usize = 36;
-/// The length of an entry's fixed part.
+/// Size of an entry header.
 pub(crate) const ENTRY_HEADER_BYTES: usize = 28;
 
 const TAG_ENTRY: u8 = 1;
@@ -221,8 +221,8 @@ impl FrameBuilder {
         put_log_id(&mut self.buffer, Some(upto));
     }
 
-    /// Pads the frame and binds it to its position and salt: elsewhere, or with another salt, it does not verify. Returns its checksum; its
-    /// bytes are in [`FrameBuilder::bytes`].
+    /// Pads the frame and returns its checksum, which is valid only for this offset and salt. The encoded frame is then
+    /// available from [`FrameBuilder::bytes`].
     pub(crate) fn seal(&mut self, salt: u64, offset: u64) -> u32 {
         assert!(!self.is_empty(), "a frame is never empty");
         let len = u32::try_from(self.buffer.len()).expect("a frame is far below 4 GiB");
@@ -283,12 +283,12 @@ impl Frame {
         })
     }
 
-    /// The bits in which the stored checksum differs from that of the bytes.
+    /// Returns the XOR of the stored and computed checksums.
     pub(crate) fn crc_difference(bytes: &[u8], salt: u64, offset: u64) -> u32 {
         frame_crc(bytes, salt, offset) ^ u32_at(bytes, 4)
     }
 
-    /// Whether the second checksum matches too. It never does in frames of earlier releases, which wrote zeros there.
+    /// Returns whether the secondary checksum matches. False for frames from earlier releases, which wrote zeros.
     pub(crate) fn is_confirmed(&self, salt: u64, offset: u64) -> bool {
         second_crc(&self.bytes, salt, offset) == u32_at(&self.bytes, SECOND_CRC_AT)
     }
@@ -298,7 +298,7 @@ impl Frame {
         &self.bytes
     }
 
-    /// The items of the frame, in order; an error ends them.
+    /// Iterates over the frame's items, stopping after the first error.
     pub(crate) fn items(&self) -> Items {
         Items {
             bytes: self.bytes.slice(..self.len),
@@ -308,11 +308,11 @@ impl Frame {
     }
 }
 
-/// A verified frame with invalid content: a bug of the writer, or a format that this release does not know.
+/// An error for a frame with a valid checksum but invalid content, caused by a writer bug or an unknown format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// The items of one frame. Entries share the frame's memory.
+/// An iterator over a frame's items. Entries share the frame's buffer.
 #[derive(Debug)]
 pub(crate) struct Items {
     bytes: Bytes,
@@ -401,9 +401,9 @@ fn frame_crc(bytes: &[u8], salt: u64, offset: u64) -> u32 {
     crc32c::crc32c_append(seed(salt, offset), &bytes[FRAME_CRC_END..])
 }
 
-/// Uses another polynomial than the first checksum and those of the entries, so that an error that one misses is found by the other. It
-/// also starts differently: a flipped bit of the salt flips the same bit of [`seed`], and a checksum cannot tell two such bits from none. A
-/// frame whose salt differs in one bit would then look like one of this segment with a flipped bit.
+/// Computes the secondary checksum. Its polynomial differs from that of the frame and entry checksums, so it detects
+/// errors that they miss. Its seed differs too: a flipped salt bit flips the same bit of [`seed`] and the two cancel
+/// out, so a stale frame whose salt differs by one bit would otherwise look repairable.
 fn second_crc(bytes: &[u8], salt: u64, offset: u64) -> u32 {
     // The constant of Fibonacci hashing: the upper half of the product depends on every bit.
     let spread = (salt ^ offset.rotate_left(32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -413,13 +413,13 @@ fn second_crc(bytes: &[u8], salt: u64, offset: u64) -> u32 {
     hasher.finalize()
 }
 
-/// The start value of a frame's checksum, so that the same bytes at another position or with another salt do not verify.
+/// Returns the initial checksum value, which binds a frame to its offset and salt.
 fn seed(salt: u64, offset: u64) -> u32 {
     let mixed = salt ^ offset;
     (mixed ^ (mixed >> 32)) as u32
 }
 
-/// Index 0 means "none": entries begin at 1.
+/// Decodes an optional log ID. Index 0 means `None`, because log indexes start at 1.
 fn log_id(term: u64, index: u64) -> Option<LogId> {
     (index > 0).then_some(LogId {
         term: Term(term),

@@ -1,11 +1,11 @@
 //! Makes entries, votes and truncations durable, in order, with one sync per group.
 //!
-//! [`Wal`] is the handle that the consensus library's storage calls. [`Writer`] does the file work; [`spawn_thread`] drives it, or the
-//! simulator step by step. Everything acknowledged has been synced. After a failed write or sync nothing is retried: the log calls
-//! [`Options::on_fatal`], and every later call fails.
+//! [`Wal`] is the handle that the consensus library's storage calls. [`Writer`] does the file work; [`spawn_thread`]
+//! drives it, or the simulator step by step. Everything acknowledged has been synced. After a failed write or sync
+//! nothing is retried: the log calls [`Options::on_fatal`], and every later call fails.
 //!
-//! This crate does not interpret entries, has no clock and no randomness of its own, and does not decide what may be purged.
-//! `docs/internals/log.md` describes the bytes on disk.
+//! This crate does not interpret entries, has no clock and no randomness of its own, and does not decide what may be
+//! purged. `docs/internals/log.md` describes the bytes on disk.
 
 mod bit_repair;
 mod commit_file;

@@ -15,11 +15,11 @@ use crate::tail::Tail;
 use crate::types::{CompletionCallback, Entry, LogId, LogMetadata, Vote};
 use crate::{Counters, WalError};
 
-/// After a group the writer waits this long for another one to carry the committed hint. Until then a hint does not wake it, which saves a
-/// client that writes in a loop one thread switch per write.
+/// How long the writer waits to piggyback the commit hint on the next group. Hints do not wake it during this time,
+/// which saves one context switch per write for a sequential client.
 const HINT_DELAY: Duration = Duration::from_millis(1);
 
-/// A request that waits for the writer.
+/// A request queued for the writer.
 pub(crate) enum WriteRequest {
     Append(Vec<Entry>, CompletionCallback),
     Vote(Vote, CompletionCallback),
@@ -51,15 +51,15 @@ pub(crate) struct LogState {
     pub segments: VecDeque<Arc<Segment>>,
     pub spares: VecDeque<PreallocatedSegment>,
     pub next_spare: u64,
-    /// The size of the next spare.
+    /// Size of the next preallocated segment.
     pub spare_bytes: u64,
     /// Pending requests. The caller bounds the queue: consensus stops appending while 16 MiB are unsynced
     /// (`SyncMonitor`), even while the writer waits for disk space. Every queued entry is also in the tail.
     pub queue: Vec<WriteRequest>,
     pub is_writer_waiting: bool,
-    /// The writer's last wait has lasted longer than [`HINT_DELAY`].
+    /// Whether the writer has been waiting for longer than [`HINT_DELAY`].
     pub is_writer_idle: bool,
-    /// The writer has a group ready, but no space for a new segment.
+    /// Whether the writer is blocked until there is disk space for a new segment.
     pub waits_for_space: bool,
     pub is_closing: bool,
     pub stopped: Option<Arc<WalError>>,
@@ -67,7 +67,7 @@ pub(crate) struct LogState {
 }
 
 impl LogState {
-    /// The state before recovery.
+    /// Creates the initial state, before recovery.
     pub(crate) fn new(spares: VecDeque<PreallocatedSegment>, next_spare: u64, spare_bytes: u64) -> Self {
         Self {
             metadata: LogMetadata::default(),
@@ -89,7 +89,7 @@ impl LogState {
         }
     }
 
-    /// Returns the error if the log accepts no more calls.
+    /// Returns an error if the log is closed or has failed.
     pub(crate) fn check(&self) -> Result<(), WalError> {
         match &self.stopped {
             Some(cause) => Err(WalError::Stopped(Arc::clone(cause))),
@@ -123,7 +123,7 @@ impl LogState {
         })
     }
 
-    /// Panics unless the entries in memory, if there are any, end where the log ends. Reads rely on it.
+    /// Asserts that the in-memory tail is empty or ends at the last log index. Reads rely on this invariant.
     pub(crate) fn assert_tail_ends_log(&self) {
         assert!(
             self.tail
@@ -142,7 +142,7 @@ impl LogState {
     }
 }
 
-/// The term of each index, as (first index, term) of each run: leaders seldom change.
+/// Maps log indexes to terms. Run-length encoded as (first index, term), because terms rarely change.
 #[derive(Debug, Default)]
 pub(crate) struct TermIndex(VecDeque<(LogIndex, Term)>);
 
@@ -223,7 +223,7 @@ impl SharedLog {
         }
     }
 
-    /// Sleeps until there is a request, a hint after `stored_hint`, or the log closes; false when it has closed with an empty queue.
+    /// Waits for a request, a hint newer than `stored_hint`, or close. Returns false once closed and drained.
     pub(crate) fn wait(&self, stored_hint: Option<LogId>) -> bool {
         let mut state = self.lock();
         state.is_writer_idle = false;
@@ -251,7 +251,7 @@ impl SharedLog {
         }
     }
 
-    /// Sleeps until there may be space for a new segment, at most for `limit`; false when the log closes.
+    /// Waits up to `limit` for space for a new segment. Returns false if the log is closed.
     pub(crate) fn wait_for_space(&self, limit: Duration) -> bool {
         let state = self.lock();
         if state.is_closing {

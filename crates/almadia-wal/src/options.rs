@@ -13,17 +13,17 @@ pub struct Options {
     /// Maximum frame size. A larger group is written and synced in several frames. This bounds the write buffer, except
     /// for a single larger entry.
     pub frame_bytes_max: usize,
-    /// Bytes of the log that are kept in memory. Entries that are not synced yet stay in any case.
+    /// Maximum size of the in-memory tail. Unsynced entries are kept even above this limit.
     pub tail_bytes_max: usize,
-    /// The number of segments kept ready. If there is none, the writer makes one itself.
+    /// Minimum number of spare (preallocated) segments. If none is available, the writer creates one inline.
     pub spares_min: usize,
     /// Maximum number of purged segments kept for reuse while the disk has plenty of space. Reuse avoids writing each
     /// byte twice, first as a zero. No spares are created to reach this number.
     pub spares_kept_max: usize,
-    /// Generates each segment's salt. It must not repeat within a directory: random in production, from a seed in the simulator. It
-    /// distinguishes new bytes from the earlier contents of a recycled segment.
+    /// Generates each segment's salt. It must not repeat within a directory: random in production, from a seed in the
+    /// simulator. It distinguishes new bytes from the earlier contents of a recycled segment.
     pub life: Box<dyn FnMut() -> u64 + Send>,
-    /// Called once when a write or sync has failed, before the waiting calls get their errors. In production it logs and aborts.
+    /// Called once on a write or sync failure, before pending calls fail. In production it logs and aborts.
     pub on_fatal: Box<dyn FnMut(&WalError) + Send>,
     /// Receives the statistics of each group.
     pub observer: Box<dyn Observer>,
@@ -49,16 +49,15 @@ impl Options {
     }
 }
 
-/// Observes the writer, on its thread: for metrics. The log has no clock, so an observer that needs durations reads the time in these
-/// calls.
+/// Metrics callbacks, invoked on the writer thread. The log has no clock, so the observer must do its own timing.
 pub trait Observer: Send {
-    /// A frame is about to be written.
+    /// Called before a frame is written.
     fn write_begins(&mut self) {}
-    /// The frame is written, and the sync starts.
+    /// Called after a frame is written and before it is synced.
     fn sync_begins(&mut self) {}
     /// Called when a spare becomes a segment. The storage thread should then call [`crate::Wal::prepare_spares`].
     fn segment_begins(&mut self) {}
-    /// The frame is synced; the waiting calls return next.
+    /// Called after a frame is synced and before its completion callbacks run.
     fn group_ends(&mut self, group: GroupStats) {
         let _ = group;
     }
@@ -88,7 +87,7 @@ pub struct Counters {
     pub entries: u64,
     /// Bytes written, with padding, without segment headers.
     pub bytes: u64,
-    /// Segments started.
+    /// Number of segment rotations.
     pub rotations: u64,
     /// Rotations that found no spare and had to make one in the hot path.
     pub spares_missed: u64,

@@ -8,8 +8,8 @@ use almadia_command::LogIndex;
 
 use crate::types::LogId;
 
-/// Consecutive entries in one frame. A frame may contain several versions of an index (entries, a truncation, entries); only the last one
-/// counts.
+/// Consecutive entries in one frame. A frame may contain several versions of an index (entries, a truncation, entries);
+/// only the last one counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryRun {
     pub first: LogIndex,
@@ -29,7 +29,7 @@ pub(crate) enum PositionChange {
 }
 
 impl PositionChange {
-    /// Adds one more entry to a list of effects.
+    /// Appends the entry at `index` to a list of position changes.
     pub(crate) fn add_entry(effects: &mut Vec<PositionChange>, index: LogIndex) {
         match effects.last_mut() {
             Some(PositionChange::Entries { last, .. }) if last.next() == index => *last = index,
@@ -49,7 +49,7 @@ pub(crate) struct FramePosition {
     pub frame_bytes: u32,
 }
 
-/// All runs that may still be read, ordered by index and by position at once.
+/// An index of all readable entry runs, sorted by both log index and file position.
 #[derive(Debug, Default)]
 pub(crate) struct Positions {
     runs: VecDeque<EntryRun>,

@@ -30,7 +30,7 @@ pub struct RecoveredLog {
     pub last: Option<LogId>,
     /// The number of segments that were read.
     pub segments: usize,
-    /// A group that was being written when the member stopped, and was cut off. It was never acknowledged.
+    /// The incomplete last write that recovery truncated, if any. It was never acknowledged.
     pub torn: Option<TornTail>,
     /// A flipped bit in the last group, which was repaired.
     pub mended: Option<RepairedBit>,
@@ -43,7 +43,7 @@ impl RecoveredLog {
     }
 }
 
-/// The position where an unfinished group was cut off.
+/// The position at which a torn write was truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     /// Path of the segment.
@@ -236,7 +236,7 @@ impl LogScan {
         Ok(())
     }
 
-    /// Reads what follows the last valid frame in the newest segment: a frame with a flipped bit, an unfinished one, or nothing.
+    /// Checks for a repairable or torn frame after the last valid frame of the newest segment.
     fn read_end(&mut self) -> Result<(), WalError> {
         let segment = Arc::clone(self.segments.back().expect("the scan has read a segment"));
         if let Some((frame, bit)) = segment.repair_frame(self.end)? {
@@ -254,7 +254,7 @@ impl LogScan {
         Ok(())
     }
 
-    /// Whether a frame was started at the end of the log. Misses one if its first block was not written at all.
+    /// Detects a partially written frame at the end of the log, provided that its first block reached the disk.
     fn find_torn(&self, segment: &Segment) -> Result<Option<TornTail>, WalError> {
         let Some(block) = segment.read_block(self.end)? else {
             return Ok(None);
@@ -303,7 +303,7 @@ impl LogScan {
         Ok(())
     }
 
-    /// All entries after the purged ones must be in the remaining segments.
+    /// Checks that the remaining segments contain every entry after the purge index.
     fn expect_complete(&self) -> Result<(), WalError> {
         let first = self.segments.front().expect("the scan has read a segment");
         let purged = self.metadata.purged_index();
@@ -320,8 +320,8 @@ impl LogScan {
         }
     }
 
-    /// The data that was read may be only in the page cache: after a kill, or after a failed sync that has marked the pages clean. Writing
-    /// the last frame again (only it can be unsynced) marks them dirty; then sync.
+    /// Rewrites and syncs the last frame, the only one that can be unsynced. It may exist only in the page cache after
+    /// a crash, or after a failed sync that marked its pages clean. Rewriting marks them dirty again.
     fn make_durable(&self, disk: &dyn Disk) -> Result<(), WalError> {
         let segment = self.segments.back().expect("the scan has read a segment");
         if let Some((offset, bytes)) = &self.last_frame {

@@ -64,7 +64,7 @@ pub(crate) fn parse_spare(name: &str) -> Option<u64> {
     name.strip_suffix(".wal")?.strip_prefix("spare-")?.parse().ok()
 }
 
-/// Makes a spare and fills it with zeros, so that later writes change no metadata and their syncs are cheap.
+/// Creates a zero-filled spare segment, so that later writes change no file metadata and are cheap to sync.
 pub(crate) fn make_spare(
     disk: &dyn Disk,
     name: String,
@@ -95,7 +95,7 @@ pub(crate) fn make_spare(
 }
 
 impl Segment {
-    /// Reads the frame at `offset`. None when there is no valid frame with this segment's salt; an error only when the disk returns one.
+    /// Reads the frame at `offset`. Returns `None` if it is invalid or has another salt. Fails only on I/O errors.
     pub(crate) fn read_frame(&self, offset: u64) -> Result<Option<Frame>, DiskError> {
         let Some(start) = self.read_block(offset)? else {
             return Ok(None);

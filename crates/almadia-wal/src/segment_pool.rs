@@ -13,13 +13,13 @@ use crate::wal::Wal;
 
 const MIB: u64 = 1024 * 1024;
 
-/// A spare is limited to the volume size divided by this.
+/// Limits the size of a spare segment to `1 / VOLUME_SHARE` of the volume.
 const VOLUME_SHARE: u64 = 64;
 
-/// A spare size that is allowed regardless of the volume size.
+/// Spare segments up to this size are allowed regardless of the volume size.
 const SMALL_SPARE_BYTES: u64 = 4 * MIB;
 
-/// Extra spares are kept only while the free space is at least the volume size divided by this.
+/// Extra spare segments are kept only while at least `1 / FREE_SPACE_SHARE` of the volume is free.
 const FREE_SPACE_SHARE: u64 = 4;
 
 /// The result of one maintenance run.
@@ -31,7 +31,7 @@ pub struct SegmentPool {
     pub recycled: u64,
     /// Purged segments and surplus spares that were removed.
     pub removed: u64,
-    /// Spares that are ready.
+    /// Number of spare segments available.
     pub ready: u64,
 }
 
@@ -67,7 +67,7 @@ impl Wal {
         }
     }
 
-    /// The bound on spares, which depends on the free space.
+    /// Returns the maximum number of spare segments to keep, given the free disk space.
     fn spares_kept_max(&self) -> usize {
         let few = self.shared.spares_min + 1;
         match self.shared.disk.wal_space() {
@@ -78,7 +78,6 @@ impl Wal {
         }
     }
 
-    /// Removes a surplus spare.
     fn remove_surplus_spare(&self, kept_max: usize, result: &mut SegmentPool) -> Result<bool, WalError> {
         let spare = {
             let mut state = self.shared.lock();
@@ -106,8 +105,8 @@ impl Wal {
         self.shared.lock().spare_bytes
     }
 
-    /// Removes the oldest segment from the log when it is no longer needed. One at a time, each synced: the numbers on disk must never have
-    /// a gap, whatever a crash keeps.
+    /// Removes the oldest segment if it is obsolete. Each removal is synced before the next, so that a crash cannot
+    /// leave a gap in the sequence numbers.
     fn retire_oldest(&self, kept_max: usize, result: &mut SegmentPool) -> Result<bool, WalError> {
         let (oldest, spare_name) = {
             let mut state = self.shared.lock();

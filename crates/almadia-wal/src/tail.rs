@@ -1,6 +1,6 @@
-//! Keeps the newest entries in memory: readable before they are durable, and without file access.
+//! Caches the newest entries in memory, including those that are not yet durable.
 //!
-//! Entries that are not on disk are never dropped.
+//! Unsynced entries are never evicted.
 
 use std::collections::VecDeque;
 
@@ -8,7 +8,7 @@ use almadia_command::LogIndex;
 
 use crate::types::Entry;
 
-/// Consecutive entries up to the log's end.
+/// The in-memory suffix of the log.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     entries: VecDeque<Entry>,
@@ -54,7 +54,7 @@ impl Tail {
         }
     }
 
-    /// Moves the oldest entries into `dropped` until the rest fits, or is not `synced` yet.
+    /// Evicts the oldest entries into `dropped` until the tail fits in `bytes_max`. Keeps entries after `synced`.
     pub(crate) fn shrink(&mut self, bytes_max: usize, synced: LogIndex, dropped: &mut Vec<Entry>) {
         while self.bytes > bytes_max && self.entries.front().is_some_and(|entry| entry.index <= synced) {
             self.drop_first(dropped);
@@ -69,7 +69,7 @@ impl Tail {
     }
 }
 
-/// The approximate memory of an entry.
+/// Estimates the memory usage of an entry.
 fn cost(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.data.len()
 }

@@ -1,4 +1,4 @@
-//! Tests the whole log, on a disk in memory unless a test says otherwise.
+//! Tests the WAL end to end, on an in-memory disk by default.
 
 mod support;
 

@@ -1,6 +1,6 @@
-//! Runs the writer on a thread of its own, in production.
+//! Runs the writer on a dedicated thread in production.
 //!
-//! It sleeps while there is nothing to write. Only a full disk is checked again after a while.
+//! The thread sleeps while idle, and polls only when the disk is full.
 
 use std::io;
 use std::thread::JoinHandle;
@@ -19,8 +19,8 @@ pub struct WalThread {
 }
 
 impl WalThread {
-    /// Waits until the thread has ended: all handles dropped or the log closed, and the queue written. Returns the error that stopped it,
-    /// if any.
+    /// Waits for the thread to drain the queue and exit, which it does when the log is closed or all handles are
+    /// dropped. Returns the error that stopped it, if any.
     pub fn join(self) -> Result<(), WalError> {
         self.thread
             .join()

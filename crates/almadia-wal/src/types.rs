@@ -7,16 +7,16 @@ use bytes::Bytes;
 
 use crate::WalError;
 
-/// Called once, when a call's effect is durable or has failed for good. Runs on the wal thread (on the caller's when the log has stopped or
-/// is closed): it must be cheap and must not wait for the log.
+/// Called once when an operation is durable or has permanently failed. It runs on the WAL thread, or on the caller's if
+/// the log is stopped or closed, so it must be cheap and must not block on the log.
 pub type CompletionCallback = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
 /// The kind of an entry. The discriminants are part of the on-disk format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntryKind {
-    /// Only marks the start of a term.
+    /// A no-op entry that marks the start of a term.
     Blank = 0,
-    /// A proposal.
+    /// A proposed state machine command.
     Command = 1,
     /// A membership configuration.
     Membership = 2,
@@ -96,14 +96,14 @@ pub struct LogId {
     pub index: LogIndex,
 }
 
-/// The vote of this member in the newest term that it knows.
+/// This member's vote in its latest known term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
     /// The term of the vote.
     pub term: Term,
     /// The candidate that got the vote.
     pub member: MemberId,
-    /// Whether a majority granted it: the member is known to be the leader.
+    /// Whether a quorum granted the vote, which makes the candidate the leader.
     pub committed: bool,
 }
 

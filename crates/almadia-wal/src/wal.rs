@@ -1,7 +1,7 @@
 //! Implements the log's handle, which the consensus library's log storage calls.
 //!
-//! Calls change the log in memory at once and return. What must become durable is queued for the writer. Only [`Wal::read`] of old entries
-//! and [`Wal::prepare_spares`] use files.
+//! Calls update the in-memory state, queue any disk writes for the writer, and return immediately. Only [`Wal::read`]
+//! of old entries and [`Wal::prepare_spares`] perform file I/O.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::types::{CompletionCallback, Entry, LogId, Vote};
 use crate::writer::Writer;
 use crate::{Counters, Options, RecoveredLog, WalError};
 
-/// A handle of the log; clones are cheap. After the last one is dropped, the writer's thread completes the queue and ends.
+/// A cheaply cloneable handle to the log. When the last one is dropped, the writer thread drains the queue and exits.
 #[derive(Clone)]
 pub struct Wal {
     pub(crate) shared: Arc<SharedLog>,
@@ -53,8 +53,8 @@ impl Wal {
         Ok((wal, writer, recovered))
     }
 
-    /// Appends entries: readable when this returns, durable when `done` reports success. They must follow the last one without a gap (an
-    /// empty log that was never purged may begin anywhere): a gap is a bug and panics.
+    /// Appends entries: readable when this returns, durable when `done` reports success. They must follow the last one
+    /// without a gap (an empty log that was never purged may begin anywhere): a gap is a bug and panics.
     pub fn append(&self, entries: Vec<Entry>, done: CompletionCallback) {
         let mut state = self.shared.lock();
         if let Err(error) = state.check() {
@@ -76,7 +76,7 @@ impl Wal {
         self.shared.wake(state);
     }
 
-    /// Stores the vote of this member; the vote counts only after `done` reports that it is durable.
+    /// Persists this member's vote. The caller must not act on it until `done` reports success.
     pub fn save_vote(&self, vote: Vote, done: CompletionCallback) {
         self.request(done, |state, done| {
             state.metadata.vote = Some(vote);
@@ -84,8 +84,8 @@ impl Wal {
         });
     }
 
-    /// Drops the entries after `index`, which were never committed. 0 drops all. Truncating purged or committed entries is a bug and
-    /// panics.
+    /// Drops the entries after `index`, which were never committed. 0 drops all. Truncating purged or committed entries
+    /// is a bug and panics.
     pub fn truncate_after(&self, index: LogIndex, done: CompletionCallback) {
         self.request(done, |state, done| {
             assert!(
@@ -128,8 +128,8 @@ impl Wal {
         self.shared.wake(state);
     }
 
-    /// Purges the entries up to `upto`. It may be beyond the log's end (after a snapshot), which empties the log. [`Wal::prepare_spares`]
-    /// removes the files later, after the purge is durable.
+    /// Purges the entries up to `upto`. It may be beyond the log's end (after a snapshot), which empties the log.
+    /// [`Wal::prepare_spares`] removes the files later, after the purge is durable.
     pub fn purge_to(&self, upto: LogId) {
         let mut dropped = Vec::new();
         let mut state = self.shared.lock();
@@ -190,7 +190,7 @@ impl Wal {
         }
     }
 
-    /// Whether [`Wal::read`] from this index on would currently need no file.
+    /// Returns whether [`Wal::read`] can currently serve entries starting at `from` without disk I/O.
     pub fn is_in_memory(&self, from: LogIndex) -> bool {
         self.shared.lock().tail.first().is_some_and(|first| first <= from)
     }
@@ -201,7 +201,7 @@ impl Wal {
         (index < first).then_some(WalError::Purged { index, first })
     }
 
-    /// The term at an index, for existing entries and the last purged one.
+    /// Returns the log ID at `index`, if that entry exists or is the last purged one.
     pub fn log_id_at(&self, index: LogIndex) -> Option<LogId> {
         self.shared.lock().log_id_at(index)
     }
@@ -223,7 +223,7 @@ impl Wal {
         self.shared.lock().metadata.purged
     }
 
-    /// The last vote, durable or not.
+    /// Returns the latest vote, which may not be durable yet.
     pub fn vote(&self) -> Option<Vote> {
         self.shared.lock().metadata.vote
     }
@@ -245,7 +245,7 @@ impl Wal {
         spares + state.segments.iter().map(|segment| segment.bytes).sum::<u64>()
     }
 
-    /// Whether the disk has no space for the next segment: queued calls wait without a result, and complete when there is space.
+    /// Returns true if queued calls are blocked until there is disk space for a new segment.
     pub fn waits_for_room(&self) -> bool {
         self.shared.lock().waits_for_space
     }
@@ -255,7 +255,7 @@ impl Wal {
         self.shared.lock().stopped.is_some()
     }
 
-    /// Rejects new calls; the queue is still written.
+    /// Closes the log. New calls are rejected, but queued requests are still written.
     pub fn close(&self) {
         self.shared.close();
     }

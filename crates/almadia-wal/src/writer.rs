@@ -1,7 +1,7 @@
-//! Writes the queue in one frame, syncs once, then completes all waiting calls.
+//! Implements group commit: writes queued requests as one frame, syncs, then completes them.
 //!
-//! There is never more than one unsynced frame (recovery relies on it), and a failed write or sync is never retried. Only creating a new
-//! file is retried after the disk was full: until then no call completes.
+//! There is never more than one unsynced frame (recovery relies on it), and a failed write or sync is never retried.
+//! Only creating a new file is retried after the disk was full: until then no call completes.
 
 use almadia_command::planted::{Bug, planted};
 use std::collections::VecDeque;
@@ -20,7 +20,7 @@ use crate::segment_pool::check_space;
 use crate::types::{CompletionCallback, Entry, LogId, LogMetadata};
 use crate::{Observer, Options, WalError};
 
-/// Space for any item that is not an entry.
+/// Upper bound on the encoded size of an item other than an entry.
 pub(crate) const SMALL_ITEM_BYTES: usize = 20;
 
 /// Performs the log's file I/O. [`crate::spawn_thread`] drives it in production, and the simulator step by step.
@@ -31,13 +31,13 @@ pub struct Writer {
     offset: u64,
     /// The checksum of the last frame, in any segment.
     crc: u32,
-    /// The state after the frames written so far.
+    /// The log metadata as of the last written frame.
     metadata: LogMetadata,
     /// Requests taken from the queue but not yet in a frame.
     pending: VecDeque<WriteRequest>,
     /// A buffer that is swapped with the queue to avoid allocations.
     queue_buffer: Vec<WriteRequest>,
-    /// The number of entries of the first request in `pending` that are in earlier frames.
+    /// Number of entries of the first pending request that were already written in earlier frames.
     entries_done: usize,
     /// The latest commit hint.
     commit_hint: Option<LogId>,
@@ -55,7 +55,7 @@ pub struct Writer {
 /// The group that is being written.
 struct WriteGroup {
     frame: FrameBuilder,
-    /// The state after the frame.
+    /// The log metadata after this frame is applied.
     metadata: LogMetadata,
     effects: Vec<PositionChange>,
     truncations: usize,
@@ -67,8 +67,8 @@ struct WriteGroup {
     dropped: Vec<Entry>,
 }
 
-/// Makes a spare the next segment. Its header is synced before the rename, and the rename before any frame: so a file with a segment's name
-/// always has a valid header.
+/// Turns a spare into the next segment. The header is synced before the rename, and the rename before any frame is
+/// written, so every segment file has a valid header.
 pub(crate) fn begin_segment(
     disk: &dyn Disk,
     spare: PreallocatedSegment,
@@ -137,8 +137,8 @@ impl Writer {
         Ok(is_written)
     }
 
-    /// Takes the whole queue and writes as much as fits into a frame. Returns false when the queue is empty, or when the disk has no space
-    /// ([`Writer::waits_for_room`]). Otherwise [`Writer::step_sync`] must follow.
+    /// Takes the whole queue and writes as much as fits into a frame. Returns false when the queue is empty, or when
+    /// the disk has no space ([`Writer::waits_for_room`]). Otherwise [`Writer::step_sync`] must follow.
     pub fn step_write(&mut self) -> Result<bool, WalError> {
         if !self.waits_for_space {
             assert!(
@@ -169,7 +169,7 @@ impl Writer {
         }
     }
 
-    /// Whether the last step found no space for a new segment. Nothing is lost, waiting calls keep waiting, and the next step tries again.
+    /// Returns true if the last step had no disk space for a new segment. Calls stay pending and the next step retries.
     pub fn waits_for_room(&self) -> bool {
         self.waits_for_space
     }
@@ -220,7 +220,7 @@ impl Writer {
         self.metadata.committed.max(self.commit_file.attempted)
     }
 
-    /// Stores a hint that no frame carries. The queue was empty when the hint was taken, so its entry is synced.
+    /// Writes the hint to the commit file. The queue was empty when the hint was read, so its entry is synced.
     fn store_hint(&mut self) {
         let disk = &*self.shared.disk;
         if let Some(commit_hint) = self
@@ -280,7 +280,7 @@ impl Writer {
         self.group.waiting.extend(done);
     }
 
-    /// Writes the group's frame. Returns false, with nothing changed, when that needs a new segment and there is no space for one.
+    /// Writes the group's frame. Returns false, changing nothing, if there is no space for a required new segment.
     fn write(&mut self) -> Result<bool, DiskError> {
         let frame_bytes = padded(self.group.frame.len());
         if self.offset + frame_bytes as u64 > self.current.bytes {
@@ -304,7 +304,7 @@ impl Writer {
         Ok(true)
     }
 
-    /// Continues in a new segment. All frames of the old one are synced.
+    /// Switches to a new segment. All frames in the old one are already synced.
     fn rotate(&mut self, spare: PreallocatedSegment) -> Result<(), DiskError> {
         let header = SegmentHeader {
             sequence: self.current.sequence + 1,
@@ -324,8 +324,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns a ready spare, or makes one; None when the disk has no space. A new spare contains no acknowledged data, so of all failures
-    /// here only this one may be retried.
+    /// Takes or creates a spare segment, or returns `None` if the disk is full. This is the only retryable failure,
+    /// because a new spare contains no acknowledged data.
     fn take_spare(&mut self, bytes_min: u64) -> Result<Option<PreallocatedSegment>, DiskError> {
         let mut state = self.shared.lock();
         if let Some(position) = state.spares.iter().position(|spare| spare.bytes >= bytes_min) {
@@ -382,7 +382,7 @@ impl Writer {
         stats
     }
 
-    /// Stops the log: from here on the state on disk is unknown until a restart.
+    /// Stops the log after a disk error. The on-disk state is unknown until a restart.
     fn fail(&mut self, error: DiskError) -> WalError {
         let error = WalError::from(error);
         self.group.is_open = false;
@@ -396,7 +396,6 @@ impl Writer {
         error
     }
 
-    /// Fails all waiting calls.
     fn fail_pending_calls(&mut self, error: &WalError) {
         let queue = std::mem::take(&mut self.shared.lock().queue);
         let requests = self

@@ -109,7 +109,7 @@ fn argument(argument: &Arg) -> String {
     item(&parts.join(" "))
 }
 
-/// Returns the text after the flags: its paragraphs, and its indented lines as code blocks.
+/// Formats the trailing help text as Markdown, with indented lines as code blocks.
 fn notes(command: &Command) -> String {
     let notes = command.get_after_long_help().or(command.get_after_help());
     let notes = notes.map(ToString::to_string).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Prints a shell's completion script: `almadia completions`.
 //!
-//! `clap_complete` generates the script from the definition of the command line. It completes commands, flags, fixed values and
-//! file names, and never calls a cluster.
+//! `clap_complete` generates the script from the definition of the command line. It completes commands, flags, fixed
+//! values and file names, and never calls a cluster.
 
 use almadia_client::error::CommandError;
 use almadia_client::output::print;

@@ -1,4 +1,4 @@
-//! Reads the server's settings and lists the client commands.
+//! Provides the server configuration and the client commands of the `almadia` binary.
 
 pub mod commands;
 pub mod completions;

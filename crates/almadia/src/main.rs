@@ -1,6 +1,6 @@
 //! Runs the `almadia` program: the server, the client commands, the benchmark and the demo.
 //!
-//! It parses the command line and calls the crates below; it decides nothing.
+//! It only parses the command line and dispatches to the library crates.
 
 mod command_groups;
 #[cfg(test)]
@@ -19,7 +19,7 @@ use almadia_client::{cert, error, etcdutl, global, login};
 use almadia_testbed::demo;
 use clap::{CommandFactory, Parser, Subcommand};
 
-/// Rust's default allocator returns memory late and takes locks; both slow down a server with many small values.
+/// Replaces the default allocator, whose locking and delayed release of memory slow down small-value workloads.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

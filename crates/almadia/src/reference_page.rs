@@ -73,7 +73,7 @@ fn words(text: &str) -> Vec<String> {
     words.filter(|word| !word.is_empty()).map(as_markdown).collect()
 }
 
-/// Makes a code span of a flag, and of a word that Markdown would interpret.
+/// Wraps the word in a code span if it is a flag or contains Markdown syntax.
 fn as_markdown(word: &str) -> String {
     let core = word
         .trim_start_matches('(')

@@ -1,4 +1,4 @@
-//! Runs the chart's job for self-signed certificates: `almadia renew-secrets`.
+//! Runs the Helm chart's job that renews self-signed certificates: `almadia renew-secrets`.
 
 use std::time::Duration;
 

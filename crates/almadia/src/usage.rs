@@ -1,4 +1,4 @@
-//! Explains a wrong command line in one line, and fits the help to the terminal.
+//! Formats usage errors as one line, and wraps help text to the terminal width.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -29,7 +29,7 @@ pub fn complain(error: &clap::Error) -> ExitCode {
     ExitCode::from(EXIT_USAGE)
 }
 
-/// Clap's message, with the user's words escaped: a line break in one would be taken for clap's own.
+/// Renders clap's error with user input escaped, so that embedded newlines are not mistaken for clap's own.
 fn rendered(error: &clap::Error) -> String {
     let words = error.context().filter_map(|(_, value)| match value {
         ContextValue::String(word) => Some(word),
@@ -44,7 +44,7 @@ fn rendered(error: &clap::Error) -> String {
     clap::builder::StyledStr::from(escaped).to_string()
 }
 
-/// etcdctl's variables, used for a flag when our own variable is not set.
+/// etcdctl's environment variables, used as fallbacks for Almadia's.
 const ETCDCTL_VARIABLES: [(&str, &str); 5] = [
     ("ALMADIA_AUTH_JWT_TOKEN", "ETCDCTL_AUTH_JWT_TOKEN"),
     ("ALMADIA_ENDPOINTS", "ETCDCTL_ENDPOINTS"),
@@ -53,8 +53,8 @@ const ETCDCTL_VARIABLES: [(&str, &str); 5] = [
     ("ALMADIA_PASSWORD", "ETCDCTL_PASSWORD"),
 ];
 
-/// Adapts the commands to this process's command line and environment: help as wide as the terminal, empty variables count as
-/// unset, and switches also accept `--flag=true`.
+/// Adapts the commands to this process's command line and environment: help as wide as the terminal, empty variables
+/// count as unset, and switches also accept `--flag=true`.
 pub fn flowing(command: clap::Command) -> clap::Command {
     let words: Vec<OsString> = std::env::args_os().skip(1).collect();
     // An incomplete command prints the help, also when variables are set; the server has its own variables.
@@ -70,7 +70,7 @@ pub fn flowing(command: clap::Command) -> clap::Command {
     with_truth(in_flow(command), &words)
 }
 
-/// Returns whether the arguments are only commands, and a subcommand is missing.
+/// Returns true if the arguments consist only of command names and a required subcommand is missing.
 fn is_unfinished(command: &clap::Command, words: &[OsString]) -> bool {
     let last = words
         .iter()
@@ -101,8 +101,8 @@ fn with_variable(
     }
 }
 
-/// Accepts every spelling of true and false, also from variables; etcdctl's switches may have a value. The help of a switch changes
-/// only when it has one.
+/// Makes boolean flags and variables accept every spelling of true and false, and `--flag=value` as in etcdctl. A flag
+/// is redefined only if it is given a value, so its help is otherwise unchanged.
 fn with_truth(command: clap::Command, words: &[OsString]) -> clap::Command {
     let has_value = |flag: &str| {
         let mut words = words.iter().filter_map(|word| word.to_str());
@@ -133,8 +133,7 @@ fn with_truth(command: clap::Command, words: &[OsString]) -> clap::Command {
     command.mut_subcommands(|command| with_truth(command, words))
 }
 
-/// Makes the paragraphs after the flags of a command and its subcommands as wide as the terminal: clap keeps the source's line
-/// breaks and adds its own.
+/// Unwraps the trailing help text of all commands, because clap would keep its line breaks when wrapping it.
 fn in_flow(command: clap::Command) -> clap::Command {
     let text = command
         .get_after_help()
@@ -163,7 +162,7 @@ fn in_paragraphs(text: &str) -> String {
     joined
 }
 
-/// Clap's message without the usage, which `--help` prints too.
+/// Condenses clap's error to one line, omitting the usage text.
 fn in_one_line(block: &str) -> String {
     let lines = block
         .lines()

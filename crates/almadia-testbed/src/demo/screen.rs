@@ -20,7 +20,7 @@ pub struct Screen {
 }
 
 impl Screen {
-    /// Prints to standard output, or to standard error when a program reads standard output.
+    /// Creates a printer for standard output, or for standard error if `to_stderr` is set.
     pub fn new(to_stderr: bool) -> Self {
         let is_terminal = if to_stderr {
             std::io::stderr().is_terminal()
@@ -48,7 +48,7 @@ impl Screen {
         self.line(line);
     }
 
-    /// Prints a success.
+    /// Prints a passed check.
     pub fn good(&mut self, text: impl Display) {
         let line = format!("    {} {text}", self.paint(GREEN, "ok"));
         self.line(line);
@@ -60,7 +60,7 @@ impl Screen {
         self.line(line);
     }
 
-    /// Prints a remark.
+    /// Prints an informational message.
     pub fn note(&mut self, text: impl Display) {
         self.line(format!("    {text}"));
     }
@@ -92,7 +92,7 @@ impl Screen {
         }
     }
 
-    /// A closed pipe (`| head`) does not stop the demo.
+    /// Writes the text, ignoring errors so that a closed pipe (`| head`) does not stop the demo.
     fn write(&self, text: &str) {
         let _ = if self.to_stderr {
             std::io::stderr().write_all(text.as_bytes())

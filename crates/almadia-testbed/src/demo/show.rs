@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 const LEADER_LIMIT: Duration = Duration::from_secs(20);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
 
-/// Writers in the step that kills the leader, and how long they write before and after.
+/// Number of writers during the leader kill, and how long they run before and after it.
 const WRITERS: usize = 4;
 const BEFORE_KILL: Duration = Duration::from_millis(700);
 const AFTER_KILL: Duration = Duration::from_millis(1500);
@@ -40,7 +40,7 @@ pub struct DemoResults {
     pub unknown: usize,
     /// Acknowledged writes that were lost.
     pub lost: usize,
-    /// The longest time without an acknowledgement after the kill.
+    /// The longest gap between acknowledged writes after the leader was killed.
     pub silence: Option<Duration>,
     /// The terms seen, in order.
     pub terms: Vec<u64>,
@@ -61,7 +61,7 @@ pub struct DemoRun {
 }
 
 impl DemoRun {
-    /// A demo that has not started yet.
+    /// Creates a demo without starting it.
     pub fn new(screen: Screen, cluster: LocalCluster) -> Self {
         let urls = cluster.client_urls();
         Self {

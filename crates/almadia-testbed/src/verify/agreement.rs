@@ -1,4 +1,4 @@
-//! Checks what commits while followers are isolated: `TestAcuerdosConFallos`.
+//! Tests log replication while followers are isolated: `TestAcuerdosConFallos`.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use super::lines::Line;
 use super::reporter::Reporter;
 use super::writing::{WriteOutcome, WritePosition, put};
 
-/// The isolated follower, and the required leader: the suite's lines name ordinals 0 and 1.
+/// Ordinals of the isolated follower and of the leader, which are fixed by the suite's expected output.
 const FIRST: usize = 0;
 const LEADER: usize = 1;
 
@@ -20,7 +20,7 @@ const UNKNOWN_AFTER: Duration = Duration::from_secs(3);
 const WRITES: usize = 5;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A follower is isolated, and three operations commit without it. It returns, three more commit, and all members have all of them.
+/// Commits three writes while a follower is isolated and three after it rejoins. Every member must have all six.
 pub async fn follower_cut(cluster: &mut TestCluster, reporter: &mut Reporter) -> Result<(), String> {
     cluster.lead(LEADER).await?;
     reporter.says(Line::Cutting(cluster.members[FIRST].ordinal))?;
@@ -48,7 +48,7 @@ async fn good(
     reporter.says(Line::Good(cluster.members[member].ordinal))
 }
 
-/// All followers are isolated: three operations stay "unknown". When the followers are back, these and three more commit.
+/// Checks that three writes stay pending while all followers are isolated, then commit with three more after healing.
 pub async fn no_agreement(cluster: &mut TestCluster, reporter: &mut Reporter) -> Result<(), String> {
     cluster.lead(LEADER).await?;
     let before = cluster.raw_log(LEADER, u64::MAX).await?.last;
@@ -87,8 +87,8 @@ pub async fn no_agreement(cluster: &mut TestCluster, reporter: &mut Reporter) ->
     cluster.logs_are_equal(before).await
 }
 
-/// Checks that no operation gets a result in time. Their calls stay open: a write that is not in the log yet is proposed when there
-/// is a leader again.
+/// Checks that no write is committed or rejected before the timeout. The requests stay open, so that a write that is
+/// not yet in the log is proposed once there is a leader again.
 async fn stay_unknown(asked: &mut JoinSet<WriteOutcome>) -> Result<(), String> {
     let over = tokio::time::sleep(UNKNOWN_AFTER);
     tokio::pin!(over);
@@ -113,7 +113,7 @@ async fn stay_unknown(asked: &mut JoinSet<WriteOutcome>) -> Result<(), String> {
     }
 }
 
-/// The leader's entries that are not committed.
+/// Returns the positions of the leader's uncommitted entries.
 async fn pending(cluster: &TestCluster, before: u64) -> Result<Vec<WritePosition>, String> {
     let log = cluster.raw_log(LEADER, before + 1).await?;
     let own = cluster.key("T5c-");
@@ -139,8 +139,8 @@ async fn pending(cluster: &TestCluster, before: u64) -> Result<Vec<WritePosition
     Ok(pending.into_iter().map(written).collect())
 }
 
-/// Heals the followers one after the other. With a bare majority only the old leader can win an election: no other member has the
-/// pending entries. The others return once those are committed; before, they could outvote it.
+/// Reconnects just enough followers for a quorum, in which only the old leader, which has the pending entries, can be
+/// elected. The rest are reconnected after those entries commit, because they could otherwise elect another leader.
 async fn heal_in_turn(
     cluster: &mut TestCluster,
     reporter: &mut Reporter,
@@ -195,7 +195,7 @@ pub async fn at_the_same_time(cluster: &mut TestCluster, reporter: &mut Reporter
     cluster.all_read(&keys).await
 }
 
-/// Checks that the log has grown by these entries; other entries in between are not from this suite.
+/// Checks that the log has exactly one new entry per write, ignoring entries from other clients.
 async fn advanced(
     cluster: &TestCluster,
     member: usize,

@@ -49,12 +49,12 @@ pub struct TestMember {
 
 /// The cluster under test. Functions take a member's position in `members`.
 pub struct TestCluster {
-    /// The suite's own members, if it has any, in the order of their ordinals.
+    /// The local members that the suite manages, if any.
     pub(super) own: Option<OwnMembers>,
     pub(super) client: Cluster,
     pub(super) members: Vec<TestMember>,
     isolated: BTreeSet<usize>,
-    /// Commands that must still run to restore the original state.
+    /// Pending cleanup commands that restore the cluster's original state.
     owed: Vec<Hook>,
     /// The prefix of all keys of this run.
     prefix: String,
@@ -104,7 +104,7 @@ impl TestCluster {
         }
     }
 
-    /// Starts the suite's own members, if it has any, and waits until all are voters.
+    /// Starts the members if the suite manages them, and waits until all are voters.
     pub async fn start_own(&mut self) -> Result<(), CommandError> {
         let Some(own) = &mut self.own else {
             return Ok(());
@@ -134,7 +134,7 @@ impl TestCluster {
         members.find_map(|member| Some((member.name.as_str(), member.no_exercises.as_deref()?)))
     }
 
-    /// All members except these.
+    /// Returns the indexes of all members that are not in `without`.
     pub fn others(&self, without: &[usize]) -> Vec<usize> {
         (0..self.members.len())
             .filter(|member| !without.contains(member))
@@ -156,7 +156,7 @@ impl TestCluster {
         RemoteCluster::new(self.members.iter().map(named).collect(), self.client.login())
     }
 
-    /// A client for only this member.
+    /// Connects directly to one member.
     pub async fn connect(&self, member: usize) -> Result<MemberClient, String> {
         self.remote().client(member).await
     }
@@ -176,7 +176,7 @@ impl TestCluster {
         found.map_err(|last| format!("timed out waiting for {what}: {last}"))
     }
 
-    /// The leader that all members except these agree on.
+    /// Returns the leader if all members that are not in `without` agree on it.
     pub fn agreed(&self, statuses: &Statuses, without: &[usize]) -> Option<Leader> {
         let leader = agreed_leader(statuses)?;
         let agrees = |member: &usize| {
@@ -187,7 +187,7 @@ impl TestCluster {
         (all_agree && !without.contains(&leader.ordinal)).then_some(leader)
     }
 
-    /// Waits for a leader that all agree on.
+    /// Waits until all members agree on a leader.
     pub async fn leader(&self) -> Result<Leader, String> {
         self.leader_within(PATIENCE).await
     }
@@ -200,7 +200,7 @@ impl TestCluster {
         .await
     }
 
-    /// Waits until all except the old leader agree on another one in a higher term.
+    /// Waits until all members except `old` agree on a new leader in a higher term.
     pub async fn leader_without(&self, old: Leader) -> Result<Leader, String> {
         self.wait("a new leader", |statuses| {
             let now = self.agreed(statuses, &[old.ordinal]);
@@ -234,7 +234,7 @@ impl TestCluster {
         }
     }
 
-    /// Whether every member responds with its member ID.
+    /// Returns true if every member reports its expected member ID.
     pub fn all_are_themselves(&self, statuses: &Statuses) -> bool {
         statuses.iter().zip(&self.members).all(|(status, member)| {
             let header = status.as_ref().ok().and_then(|answer| answer.header.as_ref());
@@ -297,7 +297,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Heals members that are still isolated and runs the stored commands.
+    /// Reconnects any isolated members and runs the pending cleanup commands.
     pub async fn mend(&mut self) {
         let isolated: Vec<usize> = self.isolated.iter().copied().collect();
         if !isolated.is_empty()
@@ -330,7 +330,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Deletes the keys of this run, if the cluster allows it.
+    /// Deletes this run's keys on a best-effort basis.
     pub async fn sweep(&self) {
         let message = DeleteRangeRequest {
             key: self.prefix.clone().into(),

@@ -5,7 +5,7 @@ use super::lines::Line;
 use super::reporter::Reporter;
 use crate::remote::Leader;
 
-/// All members start and respond; the suite's own members also stop cleanly and start again.
+/// Checks that all members start and respond, and that suite-managed members restart cleanly.
 pub async fn start(cluster: &mut TestCluster) -> Result<(), String> {
     all_answer(cluster).await?;
     cluster.restart_own().await?;
@@ -20,7 +20,7 @@ async fn all_answer(cluster: &TestCluster) -> Result<(), String> {
         .await
 }
 
-/// Reads the status of each member: exactly one leads in the term, and all agree on it.
+/// Checks that the term has exactly one leader and that all members agree on it.
 pub async fn first_leader(cluster: &mut TestCluster, reporter: &mut Reporter) -> Result<(), String> {
     reporter.says(Line::LookingForLeader)?;
     let leader = cluster.leader().await?;
@@ -46,7 +46,7 @@ pub async fn first_leader(cluster: &mut TestCluster, reporter: &mut Reporter) ->
     }
 }
 
-/// The leader is isolated, another one is elected in a higher term, and the old one returns as its follower.
+/// Isolates the leader, and checks that another is elected in a higher term and the old one rejoins as a follower.
 pub async fn new_leader(cluster: &mut TestCluster, reporter: &mut Reporter) -> Result<(), String> {
     let old = cluster.leader().await?;
     reporter.says(line_of(cluster, old))?;
@@ -68,7 +68,7 @@ pub async fn new_leader(cluster: &mut TestCluster, reporter: &mut Reporter) -> R
     Ok(())
 }
 
-/// Three operations in a row commit as three different entries under one leader.
+/// Checks that three sequential writes commit as distinct entries under the same leader.
 pub async fn three_operations(cluster: &mut TestCluster) -> Result<(), String> {
     let leader = cluster.leader().await?;
     let written = cluster.write_three(leader.ordinal, "T4").await?;

@@ -1,4 +1,4 @@
-//! Injects faults that the API cannot, using operator-supplied commands or by killing processes.
+//! Injects faults unavailable through the API, using operator-supplied commands or by killing processes.
 //!
 //! Only processes that the suite started are killed. Commands run in a shell, with `$MEMBER`, `$ORDINAL` or `$SIZE` in
 //! the environment.
@@ -40,7 +40,7 @@ pub struct HookArguments {
 
 /// The hook commands, with built-in equivalents for members that the suite manages.
 pub struct Hooks {
-    /// The given commands.
+    /// The commands from the command line.
     pub arguments: HookArguments,
 }
 
@@ -95,7 +95,7 @@ impl Hooks {
         }
     }
 
-    /// Gives one of the suite's own members a disk that may be filled. Returns whether it did: the member has then lost its data.
+    /// Moves a suite-managed member to a small disk, which wipes its data. Returns whether the member was moved.
     pub fn give_small_disk(&self, cluster: &mut TestCluster, member: usize) -> Result<bool, String> {
         if self.arguments.fill_command.is_some() {
             return Ok(false);

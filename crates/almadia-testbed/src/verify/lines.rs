@@ -13,7 +13,7 @@ pub enum Test {
     FirstLeader,
     /// The leader is isolated, another one is elected.
     NewLeader,
-    /// Three writes in a row.
+    /// Three sequential writes commit.
     ThreeOperations,
     /// Writes continue without a follower, which then catches up.
     FollowerCut,
@@ -23,7 +23,7 @@ pub enum Test {
     AtTheSameTime,
     /// The leader's process dies.
     LeaderKilled,
-    /// The leader is alone on its side of a network partition.
+    /// The leader is partitioned from all other members.
     Partition,
     /// A follower returns with an empty disk.
     LostDisk,
@@ -45,7 +45,7 @@ impl Test {
         Self::AtTheSameTime,
     ];
 
-    /// The tests that `--disruptive` adds, in their order.
+    /// The tests that `--disruptive` adds, in execution order.
     pub const DISRUPTIVE: [Self; 5] = [
         Self::LeaderKilled,
         Self::Partition,

@@ -1,4 +1,4 @@
-//! Writes during a disturbance and compares every member with the acknowledged writes.
+//! Generates writes during a fault, and verifies that every member has the acknowledged ones.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use almadia_client::cluster::Cluster;
 
 /// Number of concurrent clients.
 const WRITERS: usize = 4;
-/// At most this many reasons are reported.
+/// Maximum number of failure reasons to report.
 const REASONS_MAX: usize = 3;
 
 /// A group of running writers.

@@ -75,7 +75,6 @@ enum Outcome {
     LeftOut(String),
 }
 
-/// A finished test.
 struct FinishedTest {
     name: &'static str,
     outcome: Outcome,

@@ -19,9 +19,9 @@ const MEMBERS_MAX: usize = 5;
 /// Timeout for a graceful shutdown.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
-/// The members, with their data and logs.
+/// The local members that the suite manages, including their data and logs.
 pub struct OwnMembers {
-    /// The processes of all possible members.
+    /// The member processes, including those used only for scaling up.
     cluster: LocalCluster,
     directory: PathBuf,
     /// The target size; ordinals count from 0.

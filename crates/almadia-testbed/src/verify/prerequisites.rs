@@ -6,10 +6,10 @@ use super::lines::Test;
 use super::small_disk::SmallDisk;
 use almadia_client::check::OutputLanguage;
 
-/// Tests that isolate or stop a member need this many voters.
+/// Minimum number of voters for tests that isolate or stop a member.
 const SEATS_MIN: usize = 3;
 
-/// Why a test cannot run here; `None` if it can.
+/// Returns the reason why the test cannot run against this cluster, if any.
 pub fn cannot(test: Test, cluster: &TestCluster, hooks: &Hooks, language: OutputLanguage) -> Option<String> {
     let given = &hooks.arguments;
     let takes_away = test.cuts() || test.is_disruptive();

@@ -1,4 +1,4 @@
-//! Prints the suite's lines to standard output, or to standard error next to JSON.
+//! Prints test progress to standard output, or to standard error in JSON mode.
 
 use super::lines::Line;
 use almadia_client::check::OutputLanguage;
@@ -6,7 +6,7 @@ use almadia_client::error::CommandError;
 use almadia_client::global::Output;
 use almadia_client::output::{print, tell};
 
-/// Prints lines in one language and stores those of the current test.
+/// Prints localized output and records the lines of the current test.
 pub struct Reporter {
     language: OutputLanguage,
     output: Output,
@@ -36,12 +36,12 @@ impl Reporter {
         }
     }
 
-    /// Takes the lines since the last call.
+    /// Returns and clears the recorded lines.
     pub fn take_lines(&mut self) -> Vec<String> {
         std::mem::take(&mut self.lines)
     }
 
-    /// Prints a fixed line.
+    /// Prints a predefined progress line.
     pub fn says(&mut self, line: Line) -> Result<(), String> {
         self.tells(line.text(self.language))
             .map_err(|error| error.to_string())
@@ -57,7 +57,7 @@ impl Reporter {
         Ok(())
     }
 
-    /// Prints one of these lines, depending on the language.
+    /// Prints the Spanish or the English text, depending on the output language.
     pub fn tells_pair(&mut self, es: String, en: String) -> Result<(), String> {
         let text = match self.language {
             OutputLanguage::Es => es,
@@ -105,7 +105,7 @@ impl Reporter {
         self.ends(is_passed)
     }
 
-    /// Prints the last line.
+    /// Prints the final PASS or FAIL line.
     pub fn ends(&mut self, is_passed: bool) -> Result<(), CommandError> {
         self.tells(if is_passed { "PASS" } else { "FAIL" }.to_owned())
     }

@@ -19,7 +19,7 @@ const STRANDED_MAX: Duration = Duration::from_secs(2);
 /// The number of members that scaling adds and removes.
 const SCALE_BY: usize = 2;
 
-/// Runs one disturbance under load.
+/// Runs one fault scenario under load.
 pub async fn run(
     test: Test,
     cluster: &mut TestCluster,
@@ -58,7 +58,7 @@ pub async fn run(
     )
 }
 
-/// The leader is killed while clients write: another one leads, and the old one returns as a follower with all entries.
+/// Kills the leader under load. A new leader must be elected, and the old one must rejoin and catch up.
 async fn leader_killed(
     cluster: &mut TestCluster,
     reporter: &mut Reporter,
@@ -95,7 +95,7 @@ async fn leader_killed(
     )
 }
 
-/// The leader is alone on one side, the majority on the other: no write is acknowledged on the leader's side.
+/// Partitions the leader from the majority, and checks that it acknowledges no writes.
 async fn partition(cluster: &mut TestCluster, reporter: &mut Reporter, old: Leader) -> Result<(), String> {
     let name = cluster.members[old.ordinal].name.clone();
     reporter.tells_pair(
@@ -131,7 +131,7 @@ async fn partition(cluster: &mut TestCluster, reporter: &mut Reporter, old: Lead
     )
 }
 
-/// A follower loses its disk: it restarts with an empty one and gets all data from the others.
+/// Wipes a follower's disk, and checks that it recovers all data from its peers.
 async fn lost_disk(
     cluster: &mut TestCluster,
     reporter: &mut Reporter,
@@ -156,7 +156,7 @@ async fn lost_disk(
     )
 }
 
-/// The cluster grows and shrinks while clients write.
+/// Scales the cluster up and back down under load.
 async fn scale(cluster: &mut TestCluster, reporter: &mut Reporter, hooks: &Hooks) -> Result<(), String> {
     let size = cluster.members.len();
     let grown = size + SCALE_BY;
@@ -185,7 +185,7 @@ async fn scale(cluster: &mut TestCluster, reporter: &mut Reporter, hooks: &Hooks
     }
 }
 
-/// A follower's disk is full: the others continue, and once there is space it catches up.
+/// Fills a follower's disk. The cluster must stay available, and the follower must catch up once space is freed.
 async fn full_disk(
     cluster: &mut TestCluster,
     reporter: &mut Reporter,

@@ -1,7 +1,6 @@
-//! Gives one member a small filesystem in memory, which the suite can fill safely.
+//! Runs a member on a small tmpfs that the suite can safely fill.
 //!
-//! This needs no privileges: the filesystem is mounted in a namespace of the member's own process, where the system allows that
-//! (mostly on Linux).
+//! The tmpfs is mounted in the member's private namespace, which needs no privileges on most Linux systems.
 
 use std::fs;
 use std::io::Write;
@@ -15,7 +14,7 @@ const SCRIPT: &str = "mount -t tmpfs -o \"size=$1\" tmpfs \"$2\" && shift 2 && e
 /// The name of the file that fills the disk; no member uses this name.
 const FILLER: &str = "filler";
 
-/// A token proving that this system can mount such filesystems.
+/// A token proving that this system supports unprivileged tmpfs mounts.
 #[derive(Clone, Copy, Debug)]
 pub struct SmallDisk;
 
@@ -35,7 +34,7 @@ impl SmallDisk {
         Err(said.lines().next().unwrap_or("unshare failed").to_owned())
     }
 
-    /// A command that runs with a small empty filesystem at this directory.
+    /// Wraps `command` so that it runs with a small, empty tmpfs mounted at `directory`.
     pub fn around(self, command: &Command, directory: &Path) -> Command {
         let mut around = Command::new("unshare");
         around
@@ -89,7 +88,7 @@ pub fn free(pid: u32, directory: &Path) -> Result<(), String> {
     fs::remove_file(&path).map_err(|error| format!("cannot remove {}: {error}", path.display()))
 }
 
-/// The path of the file, as the process sees it.
+/// Returns the path of the filler file in the process's mount namespace.
 fn filler(pid: u32, directory: &Path) -> PathBuf {
     let root = PathBuf::from(format!("/proc/{pid}/root"));
     let inside = directory.strip_prefix("/").unwrap_or(directory);

@@ -31,7 +31,7 @@ pub struct WritePosition {
     pub index: u64,
     /// The entry's term.
     pub term: u64,
-    /// The leader's ID, as the responding member knows it.
+    /// The leader ID reported by the responding member.
     pub leader: u64,
 }
 
@@ -46,7 +46,7 @@ pub enum WriteOutcome {
     Refused(String),
 }
 
-/// Writes through the member of this connection; the value is the key.
+/// Sends a put over `connection`, using the key as the value.
 pub async fn put(connection: Connection, key: String, limit: Duration) -> WriteOutcome {
     let message = PutRequest {
         key: key.clone().into(),
@@ -146,7 +146,7 @@ impl TestCluster {
         retry(PATIENCE, look).await
     }
 
-    /// Checks that the members' logs are equal from here on, up to the lowest commit index.
+    /// Checks that all members' logs match from index `from` up to the lowest commit index.
     pub async fn logs_are_equal(&self, from: u64) -> Result<(), String> {
         let logs = log::ask_all(self.addresses(), from, u64::MAX, &self.client).await;
         if let Some(log) = logs.iter().find(|log| log.failure.is_some()) {

@@ -1,17 +1,17 @@
-//! Shows the difference between two values as lines that are safe in a terminal.
+//! Computes line diffs of values, escaped for terminal output.
 
 use almadia_client::output::{escaped, without_controls};
 
 /// Unchanged lines shown around a change.
 const CONTEXT_LINES: usize = 3;
-/// The largest table for matching lines. Beyond it, the changed part is shown as removed and added as a whole.
+/// Maximum size of the LCS table. Larger changes are shown as a full removal followed by a full addition.
 const TABLE_CELLS_MAX: usize = 1 << 20;
 /// Maximum number of bytes shown of a binary value. JSON output is not truncated.
 const BINARY_BYTES_MAX: usize = 256;
-/// A JSON document on a longer line is indented first, so that the diff shows the changed field.
+/// JSON lines longer than this are pretty-printed before diffing, so that the diff shows the changed field.
 const JSON_LINE_BYTES_MAX: usize = 100;
 
-/// Bytes as one line without control characters or marks that reverse the direction of text.
+/// Formats bytes as a single line, escaping control characters and bidirectional text marks.
 pub(crate) fn printable(bytes: &[u8]) -> String {
     without_controls(&escaped(bytes))
 }
@@ -31,7 +31,7 @@ pub(crate) fn diff(old: Option<&[u8]>, new: Option<&[u8]>) -> Vec<String> {
     }
 }
 
-/// The diff of two texts that are already safe in a terminal.
+/// Diffs two strings that are already escaped for terminal output.
 pub(super) fn printable_diff(old: &str, new: &str) -> Vec<String> {
     let [old, new] = [old, new].map(|text| Vec::from_iter(text.lines().map(str::as_bytes)));
     line_diff(&old, &new, |line| String::from_utf8_lossy(line).into_owned())
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn large_values_are_replaced_as_a_whole() {
+    fn large_diff_falls_back_to_full_replacement() {
         let numbers =
             |step: usize| Vec::from_iter((1..=2000).map(|number| (number * step).to_string())).join("\n");
         assert_eq!(

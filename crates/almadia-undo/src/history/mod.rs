@@ -152,12 +152,12 @@ pub(crate) fn check_order(query: &Query) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// A change with an unknown time counts as older than every time.
+/// Returns whether `time_ms` is in the query's time range. An unknown time (0) sorts before all others.
 pub(crate) fn includes_time(query: &Query, time_ms: u64) -> bool {
     (query.since_ms.unwrap_or(0)..=query.until_ms.unwrap_or(u64::MAX)).contains(&time_ms)
 }
 
-/// Prints the notices of a source, but not the same one twice in a row.
+/// Prints notices from a history source, suppressing consecutive duplicates.
 #[derive(Default)]
 pub(crate) struct NoticePrinter {
     last: String,

@@ -17,7 +17,7 @@ pub(crate) struct ViewArguments {
     show_secrets: bool,
 }
 
-/// One change of an object.
+/// The diff between two versions of a Kubernetes object.
 #[derive(Debug, Default)]
 pub(crate) struct ObjectDiff {
     /// The field managers, or empty if `managedFields` does not identify them.
@@ -26,7 +26,7 @@ pub(crate) struct ObjectDiff {
     pub lines: Vec<String>,
 }
 
-/// The line for a change whose previous version the source lacks.
+/// Placeholder printed when a key's previous version is unavailable.
 pub(super) const NO_PREVIOUS: &str = "  (the previous value is not available)";
 
 /// The values before and after a change. `None` is a missing key, or a version that the source lacks.
@@ -87,7 +87,7 @@ impl ObjectDiff {
         diff
     }
 
-    /// The field managers as one printable text.
+    /// Formats the field managers for display.
     pub(crate) fn managers_text(&self) -> String {
         printable(self.managers.join(",").as_bytes())
     }

@@ -13,7 +13,7 @@ pub(super) fn heading() -> String {
     row("REVISION", "TIME", "AUTHOR", "CHANGE")
 }
 
-/// The columns have fixed widths because the rows are printed as they arrive.
+/// Formats a table row. Columns have fixed widths because the output is streamed.
 pub(crate) fn row(revision: &str, time: &str, author: &str, change: &str) -> String {
     format!("{revision:<9} {time:<25} {author:<28} {change}\n")
 }
@@ -65,7 +65,7 @@ fn kind_name(kind: EventKind) -> String {
         .to_lowercase()
 }
 
-/// The row of a change, and its diff if there is a `view`.
+/// Formats a change as a table row, followed by its diff if `view` is set.
 pub(super) fn change_text(
     revision: &RevisionChanges,
     change: &KeyChange,
@@ -90,7 +90,7 @@ pub(super) fn change_text(
     row(&revision.revision.to_string(), &time, &author, &summary) + &indented(&lines)
 }
 
-/// The lines of a diff as they appear below a row.
+/// Indents diff lines for display below a table row.
 pub(crate) fn indented(lines: &[String]) -> String {
     lines.iter().flat_map(|line| ["    ", line, "\n"]).collect()
 }
@@ -116,7 +116,7 @@ fn object_lines(mut diff: ObjectDiff) -> Vec<String> {
     diff.lines
 }
 
-/// The row of an event.
+/// Formats a journal event as a table row.
 pub(super) fn event_text(event: &JournalEvent) -> String {
     let (time, author) = (format_time(event.time_ms), author_text(event.author.as_ref()));
     let description = almadia_client::output::without_controls(&event.description);

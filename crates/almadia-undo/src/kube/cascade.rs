@@ -1,7 +1,7 @@
 //! Finds the deletions in a stream of changes, and the cause of each.
 //!
-//! A deletion in the history has no value. So that one pass is enough, the tracker keeps a few bytes of every changed
-//! object, by a hash of its key.
+//! Delete events carry no value. To work in a single pass, the tracker keeps a few bytes of metadata for every changed
+//! object, indexed by a hash of its key.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -12,13 +12,13 @@ use almadia_proto::mvccpb::KeyValue;
 /// The deletion of one object.
 pub(super) struct Deletion {
     pub key: Box<[u8]>,
-    /// The write that set `deletionTimestamp`, or else the removal.
+    /// The revision that set `deletionTimestamp`, or else the revision that removed the key.
     pub revision: i64,
     pub time_ms: u64,
     pub is_removed: bool,
-    /// The write that created the object again, or that cleared its `deletionTimestamp`.
+    /// The revision that recreated the object or cleared its `deletionTimestamp`.
     pub reverted_at: Option<i64>,
-    /// Whether it was already in progress before the first change, so that `revision` is not its start.
+    /// Whether the deletion began before the first tracked change, in which case `revision` is not its start.
     began_earlier: bool,
     pub content: Content,
 }
@@ -39,14 +39,14 @@ pub(super) struct DeletionTracker {
     /// The deletions, in revision order.
     pub deletions: Vec<Deletion>,
     objects: HashMap<u64, TrackedObject>,
-    /// The indexes of the deletions that were the first change of their object.
+    /// Indexes into `deletions`, by key hash, for objects with no earlier tracked change.
     unseen: HashMap<u64, usize>,
 }
 
 #[derive(Clone, Copy)]
 enum TrackedObject {
     Present(Content),
-    /// The index of the deletion.
+    /// The object was deleted. Contains the index into `deletions`.
     Deleted(usize),
 }
 
@@ -94,7 +94,7 @@ impl DeletionTracker {
         });
     }
 
-    /// The keys whose versions from before the first change are needed.
+    /// Returns the deleted keys whose previous values predate the first tracked change.
     pub(super) fn unseen_keys(&self) -> impl Iterator<Item = &[u8]> {
         self.unseen.values().map(|index| &self.deletions[*index].key[..])
     }
@@ -104,7 +104,7 @@ impl DeletionTracker {
         self.unseen.get(&self.hash(key)).copied()
     }
 
-    /// Completes the deletions with the earlier versions, by [`Self::unseen_index`].
+    /// Returns the deletions after filling in the `earlier` versions, which are keyed by [`Self::unseen_index`].
     pub(super) fn finish(mut self, earlier: HashMap<usize, Content>) -> Vec<Deletion> {
         for (index, content) in earlier {
             let deletion = &mut self.deletions[index];
@@ -144,9 +144,9 @@ impl Deletion {
     }
 }
 
-/// For each deletion, the index of the one that started its cascade; its own index if no other explains it.
+/// Returns the index of each deletion's root cause, which is its own index unless it is part of a cascade.
 ///
-/// A deletion explains those of its dependents that start no earlier, until it is reverted.
+/// A dependent's deletion is attributed to its owner's if it starts no earlier, and before the owner's is reverted.
 pub(super) fn causes(deletions: &[Deletion], layout: &Layout) -> Vec<usize> {
     let mut order = Vec::from_iter(0..deletions.len());
     let mut causes = order.clone();
@@ -198,7 +198,7 @@ fn implicit_owners(object: ObjectKey<'_>, layout: &Layout) -> impl Iterator<Item
         .chain(object.namespace.map(|name| key(NAMESPACES, None, name)))
 }
 
-/// Follows the causes to their end, and shortens the path for the next search.
+/// Finds the root cause, with path compression.
 fn root(causes: &mut [usize], mut index: usize) -> usize {
     while causes[index] != index {
         causes[index] = causes[causes[index]];
@@ -211,7 +211,7 @@ fn root(causes: &mut [usize], mut index: usize) -> usize {
 mod tests {
     use super::*;
 
-    /// Each letter is an object, with its path and its owner.
+    /// Test objects, each with a one-letter name, a path and an owner.
     const OBJECTS: [(&str, &str, &str); 10] = [
         ("n", "namespaces/shop", ""),
         ("d", "deployments/shop/d", ""),
@@ -229,7 +229,7 @@ mod tests {
         ("y", "configmaps/other/y", "x"),
     ];
 
-    /// Each word is a revision that writes (+), marks (!) or removes (-) objects.
+    /// Parses a test history in which each word is a revision that writes (+), marks (!) or removes (-) objects.
     fn pairs(history: &str) -> impl Iterator<Item = KeyValue> {
         (1..).zip(history.split_whitespace()).flat_map(|(mod_revision, word)| {
             OBJECTS.iter().filter(move |(uid, ..)| word.contains(uid)).map(move |(uid, path, owner)| {

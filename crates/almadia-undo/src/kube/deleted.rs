@@ -21,18 +21,18 @@ use crate::history::render::row;
 use crate::history::{NoticePrinter, includes_time};
 use crate::source::{Item, Query, Source};
 
-/// After this many deletions, the command prints them and fails with the time from which to continue.
+/// Maximum number of deletions per run. At the limit, the command prints them and fails with a time to resume from.
 const DELETIONS_MAX: usize = 500_000;
 /// Maximum number of dependents listed per deletion. The rest are counted by kind.
 const DEPENDENTS_SHOWN_MAX: usize = 20;
-/// The directories of Events and heartbeats, in the order of keys.
+/// Resource directories to skip (Events and heartbeats), in key order.
 const SKIPPED: [&str; 4] = [
     "events",
     "leases/kube-node-lease",
     "masterleases",
     "peerserverleases",
 ];
-/// The output is written in pieces of about this size.
+/// Approximate size of the output buffer.
 const OUTPUT_BYTES: usize = 64 << 10;
 
 #[derive(Debug, clap::Args)]
@@ -152,7 +152,7 @@ impl Listing<'_> {
         source.changes(query, &mut visit).await
     }
 
-    /// A cluster-scoped object can cause deletions in any namespace.
+    /// Returns whether to track the key. Cluster-scoped objects count because they can cascade to any namespace.
     fn is_tracked(&self, key: &[u8]) -> bool {
         !self
             .skipped
@@ -176,7 +176,7 @@ impl Listing<'_> {
             .expect("only objects are tracked")
     }
 
-    /// Each selected cause followed by its dependents, oldest first.
+    /// Groups the selected deletions, oldest first. Each group is a root cause followed by its dependents.
     fn groups<'a>(&self, deletions: &'a [Deletion]) -> impl Iterator<Item = Vec<&'a Deletion>> {
         let mut groups = vec![Vec::new(); deletions.len()];
         for (index, cause) in causes(deletions, &self.layout).into_iter().enumerate() {
@@ -271,7 +271,7 @@ impl Segment {
         self.tracker.finish(earlier)
     }
 
-    /// Reads the versions that the tracker needs from before the first change.
+    /// Fetches the previous values of deleted objects that were last written before this segment.
     async fn read_earlier(&self, source: &Source<'_>) -> Result<HashMap<usize, Content>, CommandError> {
         let (tracker, mut earlier) = (&self.tracker, HashMap::new());
         let bounds = tracker.unseen_keys().min().zip(tracker.unseen_keys().max());

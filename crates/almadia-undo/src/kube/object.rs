@@ -1,4 +1,4 @@
-//! Finds the key of an object that is named as for kubectl.
+//! Resolves a kubectl-style object name to its storage key.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -65,7 +65,7 @@ impl ObjectArguments {
         Ok(layout.key(ObjectKey::new(&resource, namespace, name)).into())
     }
 
-    /// The range that consists of the object's key.
+    /// Returns a range that contains only the object's key.
     pub(super) async fn range(&self, source: &Source<'_>) -> Result<KeyRange, CommandError> {
         Ok(KeyRange {
             key: self.key(source).await?,
@@ -96,7 +96,7 @@ pub(super) fn namespace(text: &str) -> Result<String, &'static str> {
         .ok_or("the name of a namespace consists of letters, digits and '-'")
 }
 
-/// The custom kinds that are needed to find `wanted`: none, those of the newest state, or also the deleted ones.
+/// Loads custom resource kinds as needed to resolve `wanted`, trying current definitions before deleted ones.
 async fn custom_kinds(wanted: &str, source: &Source<'_>, layout: &Layout) -> Result<Vec<Kind>, CommandError> {
     if Kind::find(wanted, &[]).is_ok_and(Kind::is_stable) {
         return Ok(Vec::new());

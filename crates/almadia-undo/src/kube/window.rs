@@ -1,4 +1,4 @@
-//! Parses which part of the history a `kube` command lists.
+//! Parses the history range flags of the `kube` commands.
 
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
@@ -28,7 +28,7 @@ impl WindowArguments {
         Source::open(&self.source, cluster, self.timeline).await
     }
 
-    /// The query for the new values of these keys in the interval.
+    /// Builds a query for the values written to `keys` in the selected interval.
     pub(super) async fn query(&self, source: &Source<'_>, keys: KeyRange) -> Result<Query, CommandError> {
         let since = parse_time("--since", self.since.as_deref())?;
         let until = parse_time("--until", self.until.as_deref())?;
@@ -42,7 +42,7 @@ impl WindowArguments {
     }
 }
 
-/// The query for the new values of these keys in the whole history.
+/// Builds a query for all values ever written to `keys`.
 pub(super) fn all_values(keys: KeyRange) -> Query {
     Query {
         keys: Some(keys),

@@ -14,25 +14,25 @@ use super::selection::without;
 use super::{Item, Point, Query, Visitor};
 use crate::history::diff::printable;
 
-/// Age beyond which a notice reports where the archive ends.
+/// If the archive's end is older than this, a notice reports where it ends.
 const STALE_MS: u64 = 60_000;
 
 /// An archive, and the part of it that a command may use.
 pub(crate) struct ArchivedHistory {
     pub(super) archive: Archive,
     scope: Scope,
-    /// The lineage of the scope's cluster.
+    /// The lineage ID of the cluster that the archive is restricted to.
     lineage: u64,
     /// Sorted prefixes inside the queried range whose changes are not read.
     pub(crate) skipped: Vec<String>,
 }
 
-/// The state of a command while it reads changes without a gap.
+/// Reader state for a contiguous sequence of changes.
 struct Span {
     start: archive::Point,
     latest: LatestVersions,
     has_read_start: bool,
-    /// Why some previous versions are unknown.
+    /// The error, if any, that prevented loading previous versions.
     unread: Option<CommandError>,
     dropped_events: u64,
 }
@@ -68,7 +68,7 @@ impl ArchivedHistory {
         self.ends().into_iter().rfind(is_own).map(|last| last.revision)
     }
 
-    /// The ends of the usable intervals, the most recently written one last.
+    /// Returns the end point of each usable interval, in the order of writing.
     fn ends(&self) -> Vec<archive::Point> {
         let catalog = self.archive.catalog();
         let ends = catalog.intervals().into_iter().map(|interval| interval.last);
@@ -266,7 +266,7 @@ fn notify(visit: Visitor<'_>, notices: impl IntoIterator<Item = String>) -> Resu
         .try_for_each(|notice| visit(Item::Notice(&notice)).map(drop))
 }
 
-/// Whether the change replaces a version from before the first change that was read.
+/// Returns true if the key's previous version predates the first change that was read.
 fn needs_start(change: &KeyChange, latest: &LatestVersions) -> bool {
     change
         .kv
@@ -274,7 +274,7 @@ fn needs_start(change: &KeyChange, latest: &LatestVersions) -> bool {
         .is_some_and(|pair| pair.version != 1 && !latest.knows(&pair.key))
 }
 
-/// Guards against a version that only seems to be the latest because a later one was dropped.
+/// Checks that `previous` directly precedes `pair`, because the cache may have dropped a version in between.
 fn precedes(previous: &KeyValue, pair: &KeyValue) -> bool {
     pair.version == 0
         || (previous.create_revision, previous.version + 1) == (pair.create_revision, pair.version)

@@ -1,6 +1,6 @@
 //! Starts `almadia history`, `almadia undo` and `almadia kube`.
 //!
-//! None of them handles signals: their temporary files have no names, and an undo is resumed after any interruption.
+//! They need no signal handlers, because their temporary files are anonymous and an interrupted undo can be resumed.
 
 use std::process::ExitCode;
 

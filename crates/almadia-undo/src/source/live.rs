@@ -1,4 +1,4 @@
-//! Reads the history that the running cluster still has.
+//! Reads the uncompacted history of a running cluster.
 
 use std::ops::ControlFlow;
 
@@ -12,7 +12,7 @@ use almadia_proto::message;
 
 use super::{Item, Point, Query, Visitor};
 
-/// Looks a time up; for a revision, looks up the current time. Every response has the bounds of the history.
+/// Calls `RevisionAt` with the target time, or the current time for a revision. The response has the history's bounds.
 async fn look_up(cluster: &Cluster, target: Target) -> Result<RevisionAtResponse, CommandError> {
     let (time_ms, age_ms) = match target {
         Target::Time(time_ms) => (time_ms, 0),
@@ -38,7 +38,7 @@ fn explain(error: CommandError) -> CommandError {
     }
 }
 
-/// The cluster's clock; 0 if it has none yet.
+/// Returns the cluster time, or 0 if it is not set yet.
 pub(super) async fn now_ms(cluster: &Cluster) -> Result<u64, CommandError> {
     Ok(look_up(cluster, Target::Age(0)).await?.now_ms)
 }
@@ -73,7 +73,7 @@ pub(super) async fn nearest(cluster: &Cluster, target: Target) -> Option<String>
     })
 }
 
-/// The point, or else the cause and the nearest restorable point.
+/// Extracts the point from the response. The error contains the reason and the nearest restorable point.
 fn point_of(target: Target, found: &RevisionAtResponse) -> Result<Point, (String, String)> {
     const USE_ARCHIVE: &str = "use --from to read an archive";
     let point = |revision, time_ms| {
@@ -110,7 +110,7 @@ fn point_of(target: Target, found: &RevisionAtResponse) -> Result<Point, (String
     }
 }
 
-/// Passes the changes to `visit`, after a notice if some of them are compacted.
+/// Passes the changes to `visit`, preceded by a notice if some were compacted.
 pub(super) async fn changes(
     cluster: &Cluster,
     query: &Query,
@@ -182,7 +182,7 @@ fn interrupted(status: &tonic::Status) -> CommandError {
     }
 }
 
-/// Interleaves revisions and events: an event follows the revision that it names.
+/// Visits revisions and journal events in order, each event after its revision.
 fn visit_response(response: &ChangesResponse, visit: Visitor<'_>) -> Result<ControlFlow<()>, CommandError> {
     let revisions = response
         .revisions

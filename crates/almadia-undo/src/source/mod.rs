@@ -1,4 +1,4 @@
-//! Gives `history` and `undo` one view of the cluster's history and of an archive.
+//! Provides a common interface to live and archived history.
 
 pub(crate) mod archived;
 pub(crate) mod command;
@@ -44,7 +44,7 @@ pub(crate) enum Source<'a> {
     Archived(Box<ArchivedHistory>),
 }
 
-/// A point whose state is available from the source.
+/// A point in the history whose state can be read from the source.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Point {
     pub revision: i64,
@@ -64,7 +64,7 @@ pub(crate) struct Query {
     pub last_revision: i64,
     pub since_ms: Option<u64>,
     pub until_ms: Option<u64>,
-    /// Whether the new value and the previous version of each key are wanted.
+    /// Whether to include each key's new value and previous version.
     pub values: bool,
     pub previous: bool,
 }
@@ -73,30 +73,30 @@ pub(crate) struct Query {
 pub(crate) enum Item<'a> {
     Revision(&'a RevisionChanges),
     Event(&'a JournalEvent),
-    /// The following changes are of this timeline of the archive.
+    /// Subsequent changes belong to this archive timeline.
     Timeline(u32),
     /// A notice about missing history.
     Notice(&'a str),
 }
 
-/// Receives the history in order, and may stop it.
+/// A callback that receives history items in order and can stop the iteration.
 pub(crate) type Visitor<'a> = &'a mut dyn FnMut(Item<'_>) -> Result<ControlFlow<()>, CommandError>;
 
-/// Receives versions of keys. The last version of a key is its state, and version 0 means that it is deleted.
+/// A callback that receives key versions. The last one for each key wins, and version 0 is a tombstone.
 pub(crate) type VersionVisitor<'a> = &'a mut dyn FnMut(&KeyValue) -> Result<(), CommandError>;
 
 /// A predicate that selects keys.
 pub(crate) type KeyFilter<'a> = &'a dyn Fn(&[u8]) -> bool;
 
 impl Point {
-    /// The archive's timeline of the point.
+    /// Returns the archive timeline that contains the point.
     pub fn timeline(&self) -> Option<u32> {
         self.archived.map(|point| point.timeline.number)
     }
 }
 
 impl<'a> Source<'a> {
-    /// Opens the archive, if one is named; the cluster is then not contacted.
+    /// Opens the history source. If an archive is specified, the cluster is not contacted.
     pub async fn open(
         arguments: &SourceArguments,
         cluster: &'a Cluster,
@@ -173,7 +173,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The cluster's last revision that the archive has.
+    /// Returns the cluster's last archived revision.
     pub fn archive_end(&self) -> Option<i64> {
         match self {
             Self::Live(_) => None,

@@ -7,12 +7,12 @@ use almadia_proto::etcdserverpb::RangeRequest;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::mvccpb::KeyValue;
 
-/// A request limits keys, not bytes, so each page's limit follows from the largest pair of the page before it.
+/// Target page size. Requests can only limit the key count, which is derived from the previous page's largest pair.
 const PAGE_BYTES: usize = 4 << 20;
 const FIRST_PAGE_KEYS: usize = 16;
 const PAGE_KEYS_MAX: usize = 1024;
 
-/// The keys of a range, in order.
+/// A paginated reader for a key range.
 pub(crate) struct Pager<'a> {
     cluster: &'a Cluster,
     /// The request for the next page; `None` after the last one.

@@ -1,16 +1,16 @@
-//! Remembers the latest version of each key, because an archive does not store previous versions.
+//! Caches the latest version of each key, because archived changes omit previous versions.
 
 use std::collections::HashMap;
 
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
-/// Beyond this size no further version is remembered, and the next change of such a key has no previous version.
+/// Maximum cache size. Further versions are dropped, so the next change to those keys has no previous version.
 const BYTES_MAX: usize = 64 << 20;
-/// The estimated memory of one version besides its key and value.
+/// Estimated memory overhead per version, excluding its key and value.
 const OVERHEAD_BYTES: usize = 256;
 
-/// The latest versions, deletions included.
+/// A cache of the latest version of each key, including tombstones.
 #[derive(Default)]
 pub(super) struct LatestVersions {
     versions: HashMap<Bytes, KeyValue>,

@@ -58,7 +58,7 @@ impl SelectionArguments {
     }
 }
 
-/// The parts of the range between these prefixes, which are sorted and lie inside it.
+/// Subtracts `prefixes` from `range`. The prefixes must be sorted and within the range.
 pub(crate) fn without(range: &KeyRange, prefixes: &[String]) -> Vec<KeyRange> {
     let (mut parts, mut rest) = (Vec::new(), range.clone());
     for prefix in prefixes {

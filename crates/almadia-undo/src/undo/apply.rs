@@ -27,11 +27,11 @@ use crate::source::pager::is_rejected;
 /// rejects as too large is halved.
 const BATCH_STEPS_MAX: usize = 120;
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Lets controllers observe the objects of one stage before those of the next appear.
+/// Delay between stages, so that controllers observe one stage's objects before the next is written.
 const STAGE_PAUSE: Duration = Duration::from_millis(100);
-/// How long a request is retried, which covers an election.
+/// Retry timeout for a request, long enough to outlast an election.
 const RETRY_FOR: Duration = Duration::from_secs(30);
-/// A request that exceeds the rate limit of a prefix is repeated at this interval. After the wait, the undo stops.
+/// Retry interval for rate-limited requests, and the maximum wait before the undo aborts.
 const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(200);
 const RATE_LIMIT_WAIT_MAX: Duration = Duration::from_secs(300);
 
@@ -41,7 +41,7 @@ pub(super) fn patient(cluster: &Cluster) -> Cluster {
     cluster.again().with_attempt_max(timeout, timeout.max(RETRY_FOR))
 }
 
-/// Fails if the cluster would deny one of the writes. Changes nothing.
+/// Checks that the user is permitted to make every planned write, without writing anything.
 pub(super) async fn check_permission(cluster: &Cluster, plan: &mut Spool<Step>) -> Result<(), CommandError> {
     let mut batches = Batches::new(plan)?;
     while let Some(mut batch) = batches.read()? {
@@ -111,7 +111,7 @@ pub(super) async fn apply(
 /// The executed steps, each with the revision that wrote it.
 type Results = Vec<(Step, Option<i64>)>;
 
-/// Writes the steps in order, in as few transactions as the cluster accepts. An error leaves some results.
+/// Applies the steps in order, in as few transactions as possible. On error, the results are partial.
 async fn apply_group(
     cluster: &Cluster,
     steps: &[Step],
@@ -175,7 +175,7 @@ async fn transact(cluster: &Cluster, steps: &[Step], results: &mut Results) -> R
     Ok(())
 }
 
-/// Reads single keys in one request.
+/// Reads several keys in one request.
 async fn read(
     cluster: &Cluster,
     keys: impl Iterator<Item = &Bytes>,
@@ -258,12 +258,12 @@ pub(super) fn is_denied(error: &CommandError) -> bool {
     is_rejected(error, "permission denied")
 }
 
-/// Cuts a plan into batches of one stage each, between groups where possible.
+/// Splits a plan into single-stage batches, at group boundaries where possible.
 struct Batches<'a> {
     plan: &'a mut Spool<Step>,
     /// Steps that were read and belong to the next batch.
     held: Vec<Step>,
-    /// Whether this is the first pass over the plan, which takes the steps that free space.
+    /// Whether this is the first pass over the plan, which yields only the steps that free space.
     is_freeing: bool,
 }
 

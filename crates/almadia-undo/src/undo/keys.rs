@@ -1,4 +1,4 @@
-//! Writes the plan for a range of keys, and verifies the result.
+//! Applies the undo plan for a key range, and verifies the result.
 
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;

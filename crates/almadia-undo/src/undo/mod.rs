@@ -1,7 +1,7 @@
-//! Returns keys of the running cluster to an earlier state, as new revisions: `almadia undo`.
+//! Restores keys to an earlier state by writing new revisions: `almadia undo`.
 //!
-//! The whole plan is made, and its permissions are checked, before the first write. Two revisions determine a plan: the
-//! point to go back to, and the cluster's revision when the plan was made, from which the guards are taken.
+//! Planning and permission checks finish before the first write. A plan is determined by two revisions: the target
+//! revision, and the cluster's revision at planning time, from which the transaction guards are derived.
 
 mod apply;
 mod arguments;
@@ -212,7 +212,7 @@ impl Undo<'_> {
         }
     }
 
-    /// Fails if another deletion of the named object has begun since the plan, which would then restore outdated objects.
+    /// Fails if the named object was deleted again after planning, because the plan would restore stale objects.
     async fn reject_later_deletion(
         &self,
         plan: &SavedPlan,
@@ -246,7 +246,7 @@ impl Undo<'_> {
         self.source.resolve(target, timeline).await
     }
 
-    /// The prefixes that the archive lacks. It fails if they cover the subject.
+    /// Returns the prefixes excluded from the archive. Fails if they cover all selected keys.
     async fn excluded(&mut self, point: Point) -> Result<Vec<Bytes>, CommandError> {
         let range = self.request.range();
         let required = match &self.request.subject {
@@ -432,7 +432,7 @@ fn no_match(range: &KeyRange, point: Point) -> CommandError {
     ))
 }
 
-/// The error for a failure after the first write may have been sent.
+/// Builds the error for an undo that may have been partially applied.
 fn stopped(error: &CommandError, written_count: u64) -> CommandError {
     let progress = format!("the undo stopped after {written_count} keys and can be resumed");
     match error {

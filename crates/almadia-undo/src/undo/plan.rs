@@ -17,10 +17,10 @@ use super::state::KeyTable;
 use super::step::{Action, Rules, Step, decide};
 use crate::source::pager::Pager;
 
-/// At this size the cache of leases is emptied.
+/// Maximum size of the lease cache, which is cleared when full.
 const CACHED_LEASES_MAX: usize = 100_000;
 
-/// The keys to compare.
+/// The inputs for comparing a key range's earlier and current states.
 pub(super) struct Comparison {
     pub range: KeyRange,
     /// The earlier state of the range.
@@ -29,7 +29,7 @@ pub(super) struct Comparison {
     pub written: Option<KeyTable>,
     /// Prefixes whose earlier state is unknown, and whose keys are therefore never modified.
     pub excluded: Vec<Bytes>,
-    /// Each key under its prefix gets a revision of its own, because Kubernetes uses revisions as resource versions.
+    /// The Kubernetes key layout. Each object is written in its own revision, which becomes its resource version.
     pub layout: Layout,
     pub rules: Rules,
 }
@@ -38,7 +38,7 @@ pub(super) struct Comparison {
 pub(super) struct Differences {
     /// The steps, in key order.
     pub steps: Spool<Step>,
-    /// The Kubernetes objects among the keys, which have no steps here.
+    /// The keys of Kubernetes objects, which are planned separately.
     pub objects: BTreeSet<Bytes>,
     /// Whether any selected key exists in one of the two states.
     pub has_keys: bool,

@@ -12,7 +12,7 @@ use super::saved::SavedPlan;
 use super::step::{Action, Step};
 use crate::history::diff::printable;
 
-/// For each action, in their order: its name, its field in the summary, and its words in a plan and in a result.
+/// Labels indexed by action: name, summary field, text in a plan, and text in a result.
 const WORDS: [[&str; 4]; 8] = [
     ["restore", "restored", "to restore", "restored"],
     ["revert", "reverted", "to revert", "reverted"],
@@ -24,7 +24,7 @@ const WORDS: [[&str; 4]; 8] = [
     ["fail", "failed", "failed", "failed"],
 ];
 
-/// Prints and counts steps. A closed pipe stops nothing, so that `| head` cannot interrupt the writes.
+/// Prints and counts steps. Ignores a closed pipe, so that `| head` cannot interrupt the writes.
 pub(super) struct Reporter {
     output: Output,
     is_applied: bool,
@@ -58,7 +58,7 @@ impl Reporter {
         self.counts[action as usize]
     }
 
-    /// The number of steps so far that write.
+    /// Returns the number of write steps reported so far.
     pub fn write_count(&self) -> u64 {
         self.counts[..=Action::Delete as usize].iter().sum()
     }
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_quoted_for_a_shell() {
+    fn shell_word_quotes_special_characters() {
         for (bytes, expected) in [
             (&b"/app/a-1.b"[..], "/app/a-1.b"),
             (b"", "''"),

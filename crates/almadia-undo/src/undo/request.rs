@@ -18,7 +18,7 @@ const OVERWRITE_LEASES: &str = "--live-leases overwrite";
 /// The checked arguments of `almadia undo` or `almadia kube undo`.
 pub(super) struct Request<'a> {
     pub subject: Subject,
-    /// `--kubernetes-prefix` as it was given, and its meaning.
+    /// The raw `--kubernetes-prefix` value, and the key layout derived from it.
     pub prefix: String,
     pub layout: Layout,
     pub keys: KeyOptions,

@@ -1,4 +1,4 @@
-//! Tracks the revisions that an undo wrote, so that its reverse touches nothing else.
+//! Tracks the revisions that an undo wrote, so that it can be reversed exactly.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -15,10 +15,10 @@ use super::state::{KeyTable, KeyTableBuilder};
 use super::step::{Action, Step};
 use crate::source::{Item, Query, Source};
 
-/// More intervals go into another flag, because Linux limits one argument to 128 KiB.
+/// Maximum number of intervals per flag, because Linux limits each argument to 128 KiB.
 const FLAG_INTERVALS_MAX: usize = 2000;
 
-/// Consecutive revisions.
+/// An inclusive range of revisions.
 pub(super) type Interval = RangeInclusive<i64>;
 
 /// Parses `7` or `7-9`.
@@ -46,14 +46,14 @@ pub(super) fn flags(intervals: &[Interval]) -> impl Iterator<Item = String> {
     })
 }
 
-/// Joins consecutive revisions.
+/// Merges consecutive revisions into intervals.
 pub(super) fn intervals(revisions: &BTreeSet<i64>) -> Vec<Interval> {
     let revisions = Vec::from_iter(revisions.iter().copied());
     let runs = revisions.chunk_by(|one, next| one + 1 == *next);
     runs.map(|run| run[0]..=run[run.len() - 1]).collect()
 }
 
-/// Returns a test in logarithmic time for whether a revision is in any of the intervals, which may overlap.
+/// Returns an O(log n) predicate for whether a revision is in any of the intervals, which may overlap.
 fn contained_in(intervals: &[Interval]) -> impl Fn(i64) -> bool {
     let (mut starts, mut ends): (Vec<i64>, Vec<i64>) =
         intervals.iter().cloned().map(Interval::into_inner).unzip();
@@ -103,7 +103,7 @@ pub(super) async fn visit_changes(
     Ok(is_complete)
 }
 
-/// The keys that the revisions wrote, each with the guard that holds until it changes again. `None` without revisions.
+/// Maps each key written in these revisions to a guard that detects later changes. `None` if there are no revisions.
 pub(super) async fn written_keys(
     source: &Source<'_>,
     range: &KeyRange,

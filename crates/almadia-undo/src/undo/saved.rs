@@ -1,4 +1,4 @@
-//! Remembers the revisions of a plan between two runs of the same command.
+//! Persists a plan's revisions between runs of the same command.
 //!
 //! `--to-time 10m` names a later point every time it is run. With the saved revisions, `--yes` applies the plan that
 //! was shown, and an interrupted undo continues to the same point. The file contains no values.
@@ -10,18 +10,18 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-/// After this time, `--yes` no longer applies a plan that was shown, but makes a new one.
+/// Maximum age of a displayed plan that `--yes` applies. An older plan is recomputed.
 const SHOWN_MS_MAX: u64 = 15 * 60_000;
-/// After this time, an interrupted undo is no longer resumed.
+/// Maximum age at which an interrupted undo is resumed.
 const STARTED_MS_MAX: u64 = 24 * 3_600_000;
 
 /// The revisions that determine a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SavedPlan {
-    /// The point to go back to; its time is 0 if unknown.
+    /// The target revision and its time, which is 0 if unknown.
     pub to_revision: i64,
     pub to_time_ms: u64,
-    /// The archive's timeline of the point.
+    /// The archive timeline that contains the target revision.
     pub timeline: Option<u32>,
     /// The cluster's revision when the plan was made.
     pub plan_revision: i64,
@@ -52,7 +52,7 @@ pub(super) struct PlanFile {
 }
 
 impl PlanFile {
-    /// The file in the user's state directory. It is not opened yet.
+    /// Locates the plan file in the user's state directory, without opening it.
     pub fn new(identity: String) -> Self {
         let state_home = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
         let state_home = state_home.filter(|path| path.is_absolute());

@@ -1,6 +1,6 @@
 //! Keeps a sequence of messages in a temporary file, so that memory stays bounded.
 //!
-//! The file has no name and only its owner can open it. It disappears with the process, also after `kill -9`.
+//! The file is anonymous and private to its owner. It is removed when the process exits, even on SIGKILL.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::marker::PhantomData;
@@ -19,7 +19,7 @@ pub(super) struct SpoolWriter<M> {
     message: PhantomData<M>,
 }
 
-/// A complete spool.
+/// A readable sequence of messages, stored in memory or in a temporary file.
 pub(super) struct Spool<M> {
     file: BufReader<SpooledTempFile>,
     message: PhantomData<M>,

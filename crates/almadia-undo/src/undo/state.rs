@@ -10,14 +10,14 @@ use bytes::Bytes;
 
 use super::spool::{Spool, SpoolWriter};
 
-/// Beyond this size, the versions in memory are written out as a sorted run.
+/// Memory limit above which buffered versions are spilled to disk as a sorted run.
 const RUN_BYTES_MAX: usize = 8 << 20;
-/// The estimated memory of one version besides its key and value.
+/// Estimated memory overhead per version, excluding its key and value.
 const OVERHEAD_BYTES: usize = 256;
 /// When this many runs of one level exist, they are merged into one run of the next level.
 const LEVEL_RUNS_MAX: usize = 16;
 
-/// Collects versions, oldest first.
+/// Builds the final state of each key from its versions, which must be added oldest first.
 pub(super) struct StateBuilder {
     recent: BTreeMap<Bytes, KeyValue>,
     recent_bytes: usize,
@@ -27,7 +27,7 @@ pub(super) struct StateBuilder {
 }
 
 impl StateBuilder {
-    /// A state without keys.
+    /// Creates an empty builder.
     pub fn new() -> Self {
         Self {
             recent: BTreeMap::new(),
@@ -56,7 +56,7 @@ impl StateBuilder {
         Ok(())
     }
 
-    /// The keys that exist after all versions.
+    /// Returns the last version of every live key, in key order.
     pub fn finish(mut self) -> Result<Spool<KeyValue>, CommandError> {
         self.write_run(SpoolWriter::new())?;
         merge(self.runs, |pair| pair.version > 0)
@@ -79,22 +79,22 @@ impl StateBuilder {
     }
 }
 
-/// Collects a number for each key, in any order. The last number of a key wins.
+/// Builds a [`KeyTable`] from unordered inserts. The last value for a key wins.
 pub(super) struct KeyTableBuilder(StateBuilder);
 
-/// A number for each key, to be looked up in the order of the keys.
+/// A sorted map from keys to integers. Lookups must be in ascending key order.
 pub(super) struct KeyTable {
     rows: Spool<KeyValue>,
     next: Option<KeyValue>,
 }
 
 impl KeyTableBuilder {
-    /// A table without keys.
+    /// Creates an empty builder.
     pub fn new() -> Self {
         Self(StateBuilder::new())
     }
 
-    /// Sets the number of the key.
+    /// Sets the value for `key`.
     pub fn insert(&mut self, key: &Bytes, number: i64) -> Result<(), CommandError> {
         self.0.push(&KeyValue {
             key: key.clone(),
@@ -115,7 +115,7 @@ impl KeyTableBuilder {
 }
 
 impl KeyTable {
-    /// The number of a key, which must not precede the key of the last call.
+    /// Looks up `key`, which must not sort before the key of the previous lookup.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<i64>, CommandError> {
         while self.next.as_ref().is_some_and(|row| &row.key[..] < key) {
             self.next = self.rows.read()?;

@@ -6,13 +6,13 @@ use bytes::Bytes;
 /// The action that an undo takes on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 pub(super) enum Action {
-    /// A deleted key is created again.
+    /// Recreates a deleted key.
     Restore = 0,
-    /// A changed key gets its earlier value.
+    /// Reverts a changed key to its earlier value.
     Revert = 1,
-    /// A key that was created since is deleted.
+    /// Deletes a key that was created after the target revision.
     Delete = 2,
-    /// An existing key is left as it is.
+    /// Leaves an existing key unchanged.
     Keep = 3,
     /// An earlier version is not restored.
     Skip = 4,
@@ -85,7 +85,7 @@ pub(super) struct Rules {
     pub deletes_created: bool,
     pub expired_leases: ExpiredLeases,
     pub live_leases: LiveLeases,
-    /// Whether existing Kubernetes objects get their earlier content in every case.
+    /// Whether existing Kubernetes objects are always reverted to their earlier content.
     pub overwrites: bool,
     /// The cluster's last revision in the archive.
     pub archive_end: Option<i64>,
@@ -93,15 +93,15 @@ pub(super) struct Rules {
     pub plan_revision: i64,
 }
 
-/// The reason of a conflict.
+/// Conflict reason for a key that changed after planning.
 pub(super) const CHANGED: &str = "changed after the plan was made";
-/// The reason of a conflict on a key that was written.
+/// Conflict reason for a key that changed after the undo wrote it.
 pub(super) const CHANGED_AGAIN: &str = "changed again after the undo wrote it";
 
-/// The advice for a key that was created since.
+/// Advice shown for keys created after the target revision.
 pub(super) const CREATED_ADVICE: &str =
     "Keys that were created since are kept; --delete-created deletes them.";
-/// The advice for a possible lock.
+/// Advice shown for leased keys that may be locks.
 pub(super) const LOCK_ADVICE: &str = "Keys of live leases may be locks or leader keys, and are skipped; --live-leases overwrite undoes them too.";
 const EXPIRED_ADVICE: &str =
     "Keys whose lease is gone are skipped; --expired-leases detach restores them without a lease.";
@@ -139,7 +139,7 @@ impl Step {
         }
     }
 
-    /// Marks a write over a value from after the archive's last revision, of which there is no other copy.
+    /// Adds a note if the step overwrites a value that is newer than the archive and therefore has no backup.
     pub fn noting_archive_end(mut self, end: Option<i64>) -> Self {
         if self.is_write() && self.reason.is_empty() && end.is_some_and(|end| self.guard > end) {
             "its current value is newer than the archive".clone_into(&mut self.reason);

@@ -74,7 +74,7 @@ fn any_sector() -> impl Strategy<Value = Sector> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whichever sectors of the last group reached the disk, it is read as it was written, or not at all.
+    /// Whichever sectors of the last group reached the disk, it is either recovered intact or discarded.
     #[test]
     fn torn_group_is_never_repaired_into_different_data(
         lens in prop::collection::vec(0usize..2500, 1..5),
@@ -131,7 +131,7 @@ fn repair_requires_both_checksums() {
     assert!(log.recovered.torn.is_some());
 }
 
-/// Whichever bit of a group of several blocks flips, the group is read, and the log reports which bit it was.
+/// Any single bit flip must be repaired and its position reported.
 #[test]
 fn repairs_flipped_bit_in_multi_block_group() {
     let entries: Vec<_> = (4..9).map(|index| entry(index, 2, 2400)).collect();
@@ -152,8 +152,7 @@ fn repairs_flipped_bit_in_multi_block_group() {
     }
 }
 
-/// The contents that an earlier segment left in a file are never read as a group with a flipped bit, even when the two
-/// salts differ only in that bit.
+/// A stale frame in a recycled segment must not be repaired, even if its salt differs by only one bit.
 #[test]
 fn frame_with_old_salt_is_never_repaired() {
     let unfinished = TornLog::new(&[entry(4, 2, 30)]);

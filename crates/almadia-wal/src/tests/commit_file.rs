@@ -1,4 +1,4 @@
-//! Tests that the last commit outlives the process, without a sync per write.
+//! Tests that the commit index survives a process crash without extra syncs.
 
 use almadia_disk::{Disk, Failure, Fault, Loss, MemDisk, Operation};
 
@@ -62,7 +62,7 @@ fn thread_writes_hint_when_idle_and_syncs_on_close() {
     assert_eq!(recovered(&disk), Some(id(1, 3)));
 }
 
-/// A segment's header must match the frames before it, whatever the file adds.
+/// A hint from the commit file must not make a segment header inconsistent with the preceding frames.
 #[test]
 fn log_rotates_segments_after_every_restart() {
     let disk = MemDisk::new();

@@ -41,7 +41,7 @@ fn reopen(disk: &MemDisk) -> Option<Vec<Entry>> {
     }
 }
 
-/// A truncated file gives a prefix that ends with a complete frame, or an error; and the log continues from there.
+/// Recovery must either fail, or yield a prefix of complete frames and accept further appends.
 #[test]
 fn handles_last_segment_truncated_at_any_offset() {
     let (disk, frames) = small_log();
@@ -70,7 +70,7 @@ fn handles_last_segment_truncated_at_any_offset() {
     }
 }
 
-/// The last frame is read completely or not at all, wherever its write stopped, whatever was there before.
+/// The last frame must be recovered intact or discarded, regardless of the tear offset and the previous contents.
 #[test]
 fn handles_last_frame_torn_at_any_byte() {
     let (disk, frames) = small_log();
@@ -284,7 +284,7 @@ fn recycle(disk: &MemDisk, salt: impl FnMut() -> u64 + Send + 'static) -> Log {
     log
 }
 
-/// The test also plants a bug, repeating salts, to show that stale frames would be noticed.
+/// As a control, the test also reuses salts to confirm that it would detect stale frames.
 #[test]
 fn ignores_stale_frames_in_recycled_segment() {
     let disk = MemDisk::new();

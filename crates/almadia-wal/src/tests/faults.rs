@@ -29,7 +29,7 @@ fn workload() -> Vec<Op> {
     ops
 }
 
-/// Runs with one fault. False when the workload ended before the fault hit.
+/// Runs the workload with one injected fault. Returns false if the fault was never triggered.
 fn check_fault(operation: Operation, skip: u64, failure: Failure) -> bool {
     let disk = MemDisk::new();
     let mut pair = Pair::new(disk.clone());
@@ -85,7 +85,7 @@ fn check_fault(operation: Operation, skip: u64, failure: Failure) -> bool {
     waits
 }
 
-/// Checks a log without space: after a power loss everything acknowledged is there, and with space all waiting calls complete.
+/// Checks that on a full disk, acknowledged data survives power loss and pending calls complete once space is freed.
 fn check_waiting(pair: &mut Pair, label: &str) {
     assert_eq!(
         pair.log.fatal.load(std::sync::atomic::Ordering::Relaxed),
@@ -108,7 +108,7 @@ fn check_waiting(pair: &mut Pair, label: &str) {
     assert_eq!(pair.history.acknowledged, pair.history.len(), "{label}");
 }
 
-/// Every later call fails, even if the disk would work again.
+/// Asserts that all further calls fail, even if the disk recovers.
 fn check_stopped(log: &mut Log) {
     let completed = log.completed().len();
     assert!(matches!(log.writer.step(), Err(WalError::Stopped(_))));

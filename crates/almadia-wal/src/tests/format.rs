@@ -1,4 +1,4 @@
-//! Tests the format: golden bytes and garbage.
+//! Tests the on-disk format with golden data and random input.
 
 use almadia_command::{LogIndex, MemberId, Term};
 use bytes::Bytes;
@@ -149,7 +149,7 @@ fn frame_verifies_only_with_original_offset_and_salt() {
     }
 }
 
-/// A frame with a valid checksum around any bytes.
+/// Builds a frame with arbitrary content and a valid checksum.
 fn sealed(content: &[u8], count: u32, len: u32) -> Bytes {
     let mut bytes = vec![0; FRAME_HEADER_BYTES];
     bytes.extend_from_slice(content);
@@ -165,7 +165,7 @@ fn sealed(content: &[u8], count: u32, len: u32) -> Bytes {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Garbage never causes a panic, and never counts as a header or a frame.
+    /// Random input must neither cause a panic nor decode as a header or frame.
     #[test]
     fn rejects_random_bytes(mut bytes in prop::collection::vec(any::<u8>(), 0..9000), salt: u64, offset: u64) {
         prop_assert!(SegmentHeader::decode(&bytes).is_err());

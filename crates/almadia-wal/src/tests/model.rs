@@ -297,7 +297,7 @@ pub(super) fn any_op() -> impl Strategy<Value = Op> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Reads reflect all earlier operations, and a crash never loses acknowledged changes or invents others.
+    /// Reads must reflect all earlier operations, and a crash must not lose acknowledged changes or add spurious ones.
     #[test]
     fn log_matches_reference_model(ops in prop::collection::vec(any_op(), 1..80)) {
         let mut pair = Pair::new(MemDisk::new());

@@ -1,4 +1,4 @@
-//! Tests power loss at every moment of a workload, with every kind of loss.
+//! Simulates every kind of power loss at every point in a workload.
 
 use almadia_disk::{Loss, MemDisk};
 use proptest::prelude::*;

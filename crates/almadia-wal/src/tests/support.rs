@@ -115,7 +115,7 @@ pub(super) fn vote(term: u64, member: u64) -> Vote {
     }
 }
 
-/// The segments' names below the root, sorted.
+/// Returns the sorted segment paths, relative to the disk root.
 pub(super) fn segments(disk: &MemDisk) -> Vec<String> {
     let names = disk.list("wal").unwrap();
     names

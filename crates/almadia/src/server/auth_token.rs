@@ -33,7 +33,7 @@ impl AuthToken {
     /// Parses the setting.
     ///
     /// # Errors
-    /// Names the allowed values.
+    /// Returns a message that lists the allowed values.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (kind, options) = split(text)?;
         match kind {
@@ -98,7 +98,7 @@ impl JwtFiles {
     }
 }
 
-/// Names and values, in the order of the setting.
+/// Option names and values, in the order given.
 type Options<'a> = Vec<(&'a str, &'a str)>;
 
 /// Splits the setting into the kind of tokens and its options.

@@ -1,6 +1,6 @@
 //! Tests that the settings of common installers are accepted.
 //!
-//! They come as command lines, environments and files. One log line lists the settings that have no effect.
+//! Covers flags, environment variables and config files. Ignored settings are listed in one log line.
 
 use super::table::find;
 use super::tests::{complaint, load, load_all};
@@ -50,7 +50,7 @@ fn accepts_debian_environment() {
     assert!(settings.warnings.len() <= 2, "{:?}", settings.warnings);
 }
 
-/// The variables that Bitnami's image sets, with its own ones, which etcd does not know either.
+/// Includes the Bitnami-specific variables, which etcd does not recognize either.
 #[test]
 fn accepts_bitnami_environment() {
     let environment = [
@@ -327,8 +327,7 @@ fn limits_are_configurable_by_flags() {
     complaint("--client-header-timeout soon", "--client-header-timeout=soon");
 }
 
-/// etcd has no upper limit, and installers of large Kubernetes clusters ask for more than a frame can hold: the value is lowered,
-/// with a warning.
+/// etcd has no upper limit, and installers for large Kubernetes clusters set values above the maximum frame size.
 #[test]
 fn excessive_max_request_bytes_is_clamped_with_warning() {
     let settings = load("--max-request-bytes=33554432");
@@ -347,7 +346,7 @@ fn excessive_max_request_bytes_is_clamped_with_warning() {
     );
 }
 
-/// Installers look for the first words of etcd's output.
+/// Installers match on the beginning of etcd's version output.
 #[test]
 fn invoked_as_etcd_prints_etcd_version() {
     let version = |line: &str| version_as_etcd(&called_as_etcd(line.split(' ').map(Into::into)));

@@ -25,13 +25,13 @@ use almadia_server::discovery::SrvDiscovery;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// A request becomes a command of about its size.
+/// Maximum request size. A request is encoded as a command of about the same size.
 const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 
-/// Election timeouts without a leader after which a stream ends if its client requires a leader, as in etcd.
+/// Number of election timeouts without a leader before require-leader streams are closed, as in etcd.
 const LEADERLESS_ELECTIONS: u64 = 3;
 
-/// etcd's limit of `--watch-progress-notify-interval`.
+/// etcd's minimum for `--watch-progress-notify-interval`.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// etcd's minimum election timeout. Its ratio to the heartbeat interval is validated separately.
@@ -41,10 +41,10 @@ const HEARTBEAT_MS_MAX: u64 = ELECTION_MS_MAX / 5;
 /// Minimum retention period for periodic compaction.
 const COMPACTION_AGE_MIN: Duration = Duration::from_secs(1);
 
-/// Maximum number of connections above the limit that are being rejected at the same time.
+/// Maximum number of concurrent over-limit connections that are accepted only to be rejected.
 const CONNECTIONS_REFUSED_MAX: usize = 256;
 
-/// etcd adds this to twice the election timeout to get a request's time limit.
+/// Base request timeout. As in etcd, twice the election timeout is added to it.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// Represents etcd's 0 for "never". It outlasts any connection and does not overflow timers.
@@ -65,7 +65,7 @@ const SLOW_REQUEST_SETTINGS: [&str; 3] = [
     "warning-apply-duration",
 ];
 
-/// The warning that is logged once at startup.
+/// The startup warning for `--enable-fault-injection`.
 const FAULT_INJECTION: &str = "FAULT INJECTION IS ENABLED (--enable-fault-injection): clients can isolate this \
     member from its peers and kill it; do not use this flag in production";
 
@@ -84,7 +84,7 @@ pub struct Settings {
     pub log_format: LogFormat,
     /// The log destinations.
     pub log_outputs: Vec<LogOutput>,
-    /// Whether clients may cut the member off its peers and kill it.
+    /// Whether clients may isolate or kill the member through the fault injection API.
     pub fault_injection: bool,
     /// Warnings for the operator, one line each.
     pub warnings: Vec<String>,
@@ -95,7 +95,7 @@ pub(super) struct Startup {
     /// The checked form of [`Settings::server`].
     pub(super) checked: CheckedConfig,
     pub(super) discovery: Option<SrvDiscovery>,
-    /// `--wal-dir`: where etcd kept the WAL of a directory that is imported.
+    /// The WAL directory of an etcd member to import, from `--wal-dir`.
     pub(super) etcd_wal_dir: Option<PathBuf>,
     /// The quotas of `--initial-quota-preset`.
     pub(super) initial_quotas: Option<Vec<Quota>>,
@@ -166,7 +166,7 @@ impl Settings {
     /// Reads the keys that `--auth-token` names.
     ///
     /// # Errors
-    /// A key that cannot be read or used, in one line.
+    /// Returns a one-line error if a key is unreadable or invalid.
     pub fn read_keys(&mut self, read: impl Fn(&str) -> std::io::Result<Vec<u8>>) -> Result<(), ConfigError> {
         let TokenKind::Simple { ttl } = self.edge.auth.tokens else {
             return Ok(());
@@ -303,7 +303,7 @@ fn max_cluster_version(values: &Values) -> Result<ClusterVersion, ConfigError> {
     Ok(version.map_or(ClusterVersion::LATEST, ClusterVersion))
 }
 
-/// `--strict-reconfig-check` and `--max-learners`.
+/// Parses `--strict-reconfig-check` and `--max-learners`.
 fn change_rules(values: &Values) -> Result<ChangeRules, ConfigError> {
     let learners = values.number("max-learners", 1..=u32::MAX)?;
     Ok(ChangeRules {
@@ -312,7 +312,7 @@ fn change_rules(values: &Values) -> Result<ChangeRules, ConfigError> {
     })
 }
 
-/// `--initial-cluster`.
+/// Parses `--initial-cluster`.
 fn listed(values: &Values) -> Result<Option<Vec<InitialPeer>>, ConfigError> {
     let cluster = values
         .written("initial-cluster")
@@ -325,7 +325,7 @@ fn listed(values: &Values) -> Result<Option<Vec<InitialPeer>>, ConfigError> {
     Ok(cluster)
 }
 
-/// `--quota-backend-bytes`. As in etcd a negative one means none; 0, which there means 2 GiB, means none too.
+/// Parses `--quota-backend-bytes`. A negative value disables the quota, as in etcd. So does 0 (2 GiB in etcd).
 fn quota(values: &Values) -> Result<Option<u64>, ConfigError> {
     let quota = values.parsed("quota-backend-bytes", |text| match parse::signed(text) {
         Ok(..=0) => Ok(None),
@@ -434,7 +434,7 @@ fn auto_compaction(values: &Values) -> Result<AutoCompaction, ConfigError> {
     }
 }
 
-/// Reads the bounds on the resources that clients may use.
+/// Parses the client resource limits.
 fn limits(values: &Values, defaults: Limits) -> Result<Limits, ConfigError> {
     let range = || 1..=u32::MAX as usize;
     let count = |name, default| Ok::<_, ConfigError>(values.number(name, range())?.unwrap_or(default));
@@ -511,7 +511,7 @@ fn checked_group(values: &Values) -> Result<GroupId, ConfigError> {
     }
 }
 
-/// A member that is not a bootstrap member only ever joins, whatever the setting is.
+/// Parses `--initial-cluster-state`. A member that may not bootstrap always joins an existing cluster.
 fn initial_state(values: &Values, may_found: bool) -> Result<InitialState, ConfigError> {
     match values.written("initial-cluster-state").unwrap_or("new") {
         "new" if may_found && !values.switch("read-replica", false)? => Ok(InitialState::New),

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use tracing::{info, warn};
 
-/// The directory of a member without `--data-dir`: `NAME.almadia`, or `NAME.etcd` if etcd or a restore has left data there.
+/// Returns the default data directory: `NAME.almadia`, or `NAME.etcd` if it has data from etcd or a restore.
 pub(super) fn default_path(name: &str, warnings: &mut Vec<String>) -> Result<PathBuf, ConfigError> {
     let (ours, theirs) = (format!("{name}.almadia"), format!("{name}.etcd"));
     let has_entries = std::fs::read_dir(&theirs).is_ok_and(|mut entries| entries.next().is_some());

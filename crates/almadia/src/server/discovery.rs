@@ -10,7 +10,7 @@ const DNS_PORT: u16 = 53;
 /// The settings that are mutually exclusive with DNS discovery.
 const ALTERNATIVES: [&str; 3] = ["initial-cluster", "peer-domain", "peer-pattern"];
 
-/// `None` without `--discovery-srv`.
+/// Parses the discovery settings, or returns `None` if `--discovery-srv` is not set.
 pub(super) fn read(values: &Values) -> Result<Option<SrvDiscovery>, ConfigError> {
     let resolver = values.parsed("discovery-srv-resolver", |text| {
         let without_port = |_| {

@@ -10,19 +10,19 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Time to send the response before the process crashes on request.
+/// Delay before an injected crash, which allows the response to be sent.
 const LAST_ANSWER: Duration = Duration::from_millis(50);
 
-/// The fault switch of this process.
+/// Injects faults into this process.
 #[derive(Debug)]
 pub struct Switch {
     who: LocalPeer,
-    /// Counts the changes: the end of a timed isolation must not end a later one.
+    /// A generation counter, so that an expiring timer cannot cancel a later isolation.
     switched: Arc<Mutex<u64>>,
 }
 
 impl Switch {
-    /// Creates the switch of a member.
+    /// Creates the fault injector for a member.
     pub fn new(who: LocalPeer) -> Self {
         Self {
             who,

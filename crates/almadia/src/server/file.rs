@@ -1,6 +1,6 @@
-//! Reads a config file: etcd's YAML or JSON, flattened to the flags' names.
+//! Reads an etcd config file (YAML or JSON) and flattens its keys to flag names.
 //!
-//! It checks the structure of the document, never a value.
+//! It validates only the document structure, not the values.
 
 use super::yaml::{self, Node};
 
@@ -72,7 +72,7 @@ fn read_section(section: &str, prefix: &str, value: Node, entries: &mut Vec<Entr
     Ok(())
 }
 
-/// `None` when the value is empty.
+/// Builds an entry, or returns `None` if the value is empty.
 fn entry(name: String, typed: String, value: Node) -> Option<Entry> {
     let text = match value {
         Node::Nothing => return None,
@@ -85,8 +85,8 @@ fn entry(name: String, typed: String, value: Node) -> Option<Entry> {
     Some(Entry { name, typed, text })
 }
 
-/// Joins the items with commas. `None` when one of them is no text, and when all are empty: a list of allowed names without a name
-/// allows no client, and must not count as a missing list.
+/// Joins the items with commas. Returns `None` if any is not a scalar or all are empty, because an allowlist of empty
+/// names denies every client and must not be treated as unset.
 fn joined(items: Vec<Node>) -> Option<String> {
     let texts = items.into_iter().map(|item| match item {
         Node::Text(text) => Some(text),
@@ -115,7 +115,7 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
     text.ok_or_else(|| "the file is not valid UTF-8; save it as UTF-8".to_owned())
 }
 
-/// Returns the parser's message; when a tab indents a line, the message says so instead.
+/// Formats a YAML parse error, with a dedicated message for tab indentation.
 fn explain(document: &str, error: &yaml_serde::Error) -> String {
     let is_indented_by_tab = |line: &str| {
         let indent = &line[..line.len() - line.trim_start().len()];

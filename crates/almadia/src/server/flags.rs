@@ -1,13 +1,13 @@
 //! Builds the command line of `almadia server` from the table of settings.
 //!
-//! It also accepts etcd's flags with one dash. It checks names of flags, never values.
+//! It also accepts etcd's single-dash flags. It validates only flag names, not values.
 
 use super::table::{self, SettingSupport, Value};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-/// Flags of the client commands, which clap accepts forevery command: their IDs, their names, and the server's settings
-/// instead. If the server ignored them, it could serve in plain text although TLS was wanted.
+/// Client flags that clap accepts globally, as (ID, name, hint about the server's equivalent). The server rejects them,
+/// because ignoring them could leave TLS disabled unintentionally.
 const OF_CLIENTS: [(&str, &str, &str); 8] = [
     ("tls_cert", "cert", "use --cert-file for the server certificate"),
     ("tls_key", "key", "use --key-file for the server's private key"),
@@ -84,7 +84,7 @@ impl clap::Args for Flags {
     }
 }
 
-/// Whether the flag is on the command line. A variable does not count: the environment may hold some for the client commands.
+/// Returns whether the flag is on the command line. Ignores environment variables, which may be meant for clients.
 fn is_given(matches: &clap::ArgMatches, id: &str) -> bool {
     matches.try_contains_id(id).unwrap_or(false)
         && matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine)
@@ -131,7 +131,7 @@ pub fn called_as_etcd(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsSt
     arguments
 }
 
-/// Returns the output for a program that asks `etcd` for its version, as installers do.
+/// Returns etcd-compatible output if the binary was invoked as `etcd` to print its version, as installers do.
 pub fn version_as_etcd(arguments: &[OsString]) -> Option<String> {
     let is_asked = arguments
         .get(2)
@@ -146,8 +146,8 @@ pub fn version_as_etcd(arguments: &[OsString]) -> Option<String> {
     })
 }
 
-/// Rewrites the arguments to our spelling: two dashes where etcd also accepts one, and without the prefix `experimental-` of some
-/// names in etcd 3.5. It changes only flags after the word `server`, and never a value.
+/// Normalizes etcd-style flags: adds the second dash, and strips etcd 3.5's `experimental-` prefix. Only flags after
+/// the `server` subcommand are rewritten, never their values.
 pub fn with_two_dashes(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut result = Vec::new();
     let mut inside = false;

@@ -1,6 +1,6 @@
-//! Feeds broken config files to the reader: no panic, one line per error.
+//! Fuzzes the config file parser, which must return one-line errors and never panic.
 //!
-//! The mutations are those that the decoders of the crates below are tested with.
+//! It uses the same mutator as the decoder tests in other crates.
 
 use super::tests::load_file;
 

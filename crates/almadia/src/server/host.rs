@@ -31,7 +31,7 @@ impl<'a> Route<'a> {
     }
 }
 
-/// Returns the first address of this machine in a network of the interface with the default route.
+/// Returns the first local address in a subnet of the default route's interface.
 fn chosen(routes: &str, addresses: &str) -> Option<Ipv4Addr> {
     let routes: Vec<Route> = routes.lines().skip(1).filter_map(Route::parse).collect();
     let default = routes.iter().find(|route| route.mask == 0)?;
@@ -44,7 +44,7 @@ fn chosen(routes: &str, addresses: &str) -> Option<Ipv4Addr> {
     local(addresses).find(is_near)
 }
 
-/// This machine's addresses: each is on the line before `/32 host LOCAL`.
+/// Parses the local addresses, each of which is on the line before `/32 host LOCAL`.
 fn local(addresses: &str) -> impl Iterator<Item = Ipv4Addr> {
     let lines = addresses.lines().zip(addresses.lines().skip(1));
     lines.filter_map(|(line, next)| {

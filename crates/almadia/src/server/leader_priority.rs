@@ -1,4 +1,4 @@
-//! Reads `--leader-priority`: one number, or one for each member where all members share their settings.
+//! Parses `--leader-priority`: a single number, or a per-member list for shared configurations.
 
 use super::ConfigError;
 use super::values::Values;

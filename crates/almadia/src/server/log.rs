@@ -1,7 +1,7 @@
 //! Sends log messages to the outputs in `--log-outputs`: standard error, standard output, files.
 //!
-//! The member continues when an output fails ([`log_writer`]). It rotates no files: a log rotator may copy and truncate a file, or move
-//! it away.
+//! The member continues when an output fails ([`log_writer`]). It rotates no files: a log rotator may copy and truncate
+//! a file, or move it away.
 
 mod json;
 mod log_writer;
@@ -27,7 +27,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 /// Timeout for flushing the log at exit.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
-/// As in etcd, this output switches all others off.
+/// As in etcd, this output disables all others.
 const NOWHERE: &str = "/dev/null";
 
 /// The format of log messages.
@@ -47,7 +47,7 @@ impl LogFormat {
     /// Returns the format from the setting, or from `--logger`: etcd's logger writes JSON.
     ///
     /// # Errors
-    /// The format is unknown; one line.
+    /// Returns a one-line error if the format is unknown.
     pub fn of(values: &Values) -> Result<Self, ConfigError> {
         let name = "log-format";
         match values.written(name) {
@@ -78,7 +78,7 @@ pub enum LogOutput {
 }
 
 impl LogOutput {
-    /// Parses etcd's names. With systemd's journal, standard error is the output.
+    /// Parses an etcd log output name. The systemd journal maps to standard error.
     pub fn parse(text: &str) -> Self {
         match text {
             "default" | "stderr" | "systemd/journal" => Self::Error,
@@ -90,7 +90,7 @@ impl LogOutput {
 
 pub(super) static SHUTDOWN_FILTER: shutdown_filter::ShutdownFilter = shutdown_filter::ShutdownFilter::new();
 
-/// The outputs of this process, once it logs.
+/// The process-wide log writers, set when logging starts.
 static LOG_WRITERS: OnceLock<LogWriters> = OnceLock::new();
 
 struct LogWriters {
@@ -132,7 +132,7 @@ impl LogWriters {
     }
 }
 
-/// A stream of this process without the standard library's buffer.
+/// Provides unbuffered access to a standard stream.
 trait AsStream {
     fn copy(&self) -> io::Result<File>;
 }
@@ -143,7 +143,7 @@ impl<T: AsFd> AsStream for T {
     }
 }
 
-/// Starts logging as the settings say.
+/// Initializes logging from the settings.
 ///
 /// # Errors
 /// A file cannot be opened.
@@ -201,7 +201,7 @@ pub fn print(line: &str) {
     }
 }
 
-/// Prints the last line of this process to standard error. It waits only a moment for unwritten messages.
+/// Prints an optional final line to standard error, and flushes the log with a short timeout.
 pub fn end(line: Option<&str>) {
     let line = line.map(|line| format!("{line}\n")).unwrap_or_default();
     let Some(log_writers) = LOG_WRITERS.get() else {
@@ -228,7 +228,7 @@ pub fn lost() -> u64 {
     log_writers.log.iter().map(LogWriter::lost).sum()
 }
 
-/// Logs a panic like other important events: the standard library would block on an output that is not read.
+/// Reports a panic through the log, because the default panic hook would block on an unread output.
 fn tell_of_panic(panic: &PanicHookInfo<'_>) {
     let place = panic.location().map(ToString::to_string).unwrap_or_default();
     let thread = std::thread::current();
@@ -270,7 +270,7 @@ impl MakeWriter<'_> for Messages {
 }
 
 impl Write for Message {
-    /// Takes the whole message at once: the logger writes it in one call.
+    /// Accepts a complete message, which the logger always passes in a single call.
     fn write(&mut self, message: &[u8]) -> io::Result<usize> {
         self.log_writers
             .iter()

@@ -1,4 +1,4 @@
-//! Writes the metrics of the process and of everything below the member.
+//! Exports metrics for the process and the member's underlying components.
 
 use almadia_member::Member;
 use almadia_metrics::{MetricsWriter, Source};
@@ -6,7 +6,7 @@ use almadia_server::ServerMetrics;
 use almadia_server::peers::{LocalPeer, PeerIsolation};
 use rustix::process::{Resource, getrlimit};
 
-/// The source of these metrics.
+/// Collects process-level metrics.
 pub struct ProcessMetrics {
     pub member: Member,
     pub server: ServerMetrics,
@@ -94,7 +94,7 @@ fn network_bytes(text: &str) -> Option<(u64, u64)> {
     Some((find("InOctets")?, find("OutOctets")?))
 }
 
-/// When the machine started, in seconds since 1970.
+/// Returns the system boot time, in seconds since the Unix epoch.
 fn boot_time() -> Option<u64> {
     static BOOT: std::sync::OnceLock<Option<u64>> = std::sync::OnceLock::new();
     *BOOT.get_or_init(|| {
@@ -104,7 +104,7 @@ fn boot_time() -> Option<u64> {
     })
 }
 
-/// Open files. Newer kernels give their number as the size of a directory.
+/// Returns the number of open file descriptors, which newer kernels report as the size of their directory.
 fn open_files() -> Option<u64> {
     let size = std::fs::metadata("/proc/self/fd").ok()?.len();
     if size > 0 {

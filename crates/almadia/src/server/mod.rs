@@ -1,6 +1,6 @@
 //! Reads settings as etcd does and runs one member with them: `almadia server`.
 //!
-//! It makes no decisions about the cluster.
+//! It contains no cluster logic.
 
 mod auth_token;
 #[cfg(test)]
@@ -43,7 +43,7 @@ use root_password::RootSetting;
 use values::Values;
 use variables::environment;
 
-/// Invalid settings: one line that names the setting and the allowed values. The process exits with code 2.
+/// A one-line configuration error that names the setting and its allowed values. The process exits with code 2.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ConfigError {
@@ -61,12 +61,12 @@ impl ConfigError {
 /// Loads the settings from flags and environment, or from the config file that one of them names.
 ///
 /// # Errors
-/// The first invalid setting.
+/// Describes the first invalid setting.
 pub fn load(flags: &Flags) -> Result<Settings, ConfigError> {
     load_for_start(flags).map(|(settings, ..)| settings)
 }
 
-/// The password stays out of [`Settings`], which may be printed.
+/// Loads the startup configuration. The root password is kept out of [`Settings`], which may be printed.
 fn load_for_start(flags: &Flags) -> Result<(Settings, Startup, Option<RootSetting>), ConfigError> {
     let mut values = Values::gather(&flags.given, &environment(), |path| std::fs::read(path))?;
     values.host = host::own_address(|path| std::fs::read_to_string(path).ok());
@@ -78,12 +78,12 @@ fn load_for_start(flags: &Flags) -> Result<(Settings, Startup, Option<RootSettin
     Ok((settings, startup, password))
 }
 
-/// Returns an object in the namespace of this process's pod.
+/// Returns a handle to a Kubernetes object in this pod's namespace.
 pub(crate) fn object_beside_pod(name: &str) -> Result<ApiObject, &'static str> {
     values::Pod::of(&environment()).object(name)
 }
 
-/// Runs a member until it must stop; the exit code is 2 when the settings are invalid.
+/// Runs a member until shutdown. Returns exit code 2 if the settings are invalid.
 pub fn run(flags: Flags) -> std::process::ExitCode {
     run::run(&flags)
 }

@@ -25,9 +25,9 @@ pub struct SelfManagedSettings {
     pub ordinals: Ordinals,
     /// The default addresses to listen on.
     pub listen: Listen,
-    /// The host of its peer URL.
+    /// The host in the member's peer URL.
     host: String,
-    /// A read replica has a name and a peer URL outside the pattern.
+    /// The name and peer URL of a read replica, which do not follow the peer pattern.
     replica: Option<InitialPeer>,
     is_tls_for_clients: bool,
 }
@@ -42,7 +42,7 @@ pub struct Listen {
 }
 
 impl SelfManagedSettings {
-    /// Returns the members that this one contacts at its first start, and itself.
+    /// Returns this member and the peers that it contacts on first start.
     pub(super) fn initial_cluster(&self) -> Vec<InitialPeer> {
         let Some(replica) = &self.replica else {
             return self.ordinals.initial_cluster();
@@ -55,7 +55,7 @@ impl SelfManagedSettings {
         peers
     }
 
-    /// Returns the URL for clients of this member: the host of its peer URL, and the first port that it listens on.
+    /// Builds the advertised client URL from the peer URL's host and the first listen port.
     pub fn client_url(&self, listen: &[String]) -> String {
         let net = listen.iter().find_map(|text| match ClientUrl::parse(text) {
             Ok(ClientUrl::Net(url)) if url.port != 0 => Some(url),
@@ -192,10 +192,10 @@ fn target_size_source(values: &Values, own_name: &str) -> Result<TargetSizeSourc
     }
 }
 
-/// With `--leader-label`: the pod to label while its member leads.
+/// Returns the pod to label while this member is the leader, if `--leader-label` is set.
 ///
 /// # Errors
-/// The value is neither true nor false, or this process runs in no pod.
+/// Fails if the value is not a boolean, or the process is not running in a pod.
 pub fn leader_label(values: &Values) -> Result<Option<ApiObject>, ConfigError> {
     let name = "leader-label";
     if !values.switch(name, false)? {

@@ -33,7 +33,7 @@ fn supported(setting: &Setting) -> String {
     text + "\n"
 }
 
-/// Lists the flags with one kind of treatment. Flags with the same reason share an item.
+/// Lists the flags for which `reason_of` returns a reason, grouped by that reason.
 fn unsupported(reason_of: fn(SettingSupport) -> Option<&'static str>) -> String {
     let mut groups: Vec<(&str, Vec<String>)> = Vec::new();
     for setting in table::settings() {

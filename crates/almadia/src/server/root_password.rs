@@ -20,7 +20,7 @@ pub(super) struct RootSetting {
 }
 
 impl RootSetting {
-    /// The variables also count beside a config file, because the image's entry point reads them, not etcd.
+    /// Loads the root password. The variables apply even with a config file, as in Bitnami's entrypoint script.
     pub(super) fn load(
         values: &Values,
         environment: &[(String, String)],
@@ -58,7 +58,7 @@ impl RootSetting {
         Ok(Some(Self { source, password }))
     }
 
-    /// What the member waits for during [`RootSetting::enforce`].
+    /// Describes what the member is waiting for during [`RootSetting::enforce`].
     pub(super) fn waits_for(&self) -> &'static str {
         match self.source {
             FLAG => "a leader, in order to enable authentication (--root-password-file)",
@@ -66,7 +66,7 @@ impl RootSetting {
         }
     }
 
-    /// Returns when the member may serve clients.
+    /// Applies the root password, and returns once the member may serve clients.
     pub(super) async fn enforce(self, member: &Member) {
         if self.source == FLAG {
             return self.password.enforce(member).await;

@@ -1,6 +1,6 @@
 //! Starts logging and the member, serves clients, and logs when it is ready.
 //!
-//! The crates below decide what the member does.
+//! The member's logic is implemented in the library crates.
 
 use super::config::Startup;
 use super::data_dir;
@@ -27,17 +27,17 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tonic::codegen::tokio_stream::Stream;
 
-/// The exit code for invalid settings, as clap uses it for unknown flags.
+/// Exit code for invalid settings, matching clap's code for usage errors.
 const EXIT_USAGE: u8 = 2;
 
-/// Files reserved for everything except served clients: the log, the store, peers, and connections that are being
-/// refused. Of a high limit an eighth is reserved: the store keeps each segment open.
+/// File descriptors reserved for the WAL, the store, peers and connections being rejected. With a high limit, an eighth
+/// of it is reserved instead, because the store keeps every segment open.
 const FILES_SPARED: u64 = 512;
 
-/// The pause between two checks whether a member without a leader can serve.
+/// Interval between readiness checks while the member has no leader.
 const READY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Runs a member until it must stop.
+/// Runs a member until shutdown.
 pub fn run(flags: &Flags) -> ExitCode {
     let (settings, mut startup, root) = match super::load_for_start(flags) {
         Ok(loaded) => loaded,
@@ -79,7 +79,7 @@ pub fn run(flags: &Flags) -> ExitCode {
     }
 }
 
-/// Imports etcd's files, then looks up the first members. In this order: an imported directory has its members already.
+/// Imports etcd's files, then discovers the initial members. Import comes first because it provides the membership.
 fn prepare(settings: &Settings, mut startup: Startup) -> Result<CheckedConfig, Box<dyn Error>> {
     data_dir::import_from_etcd(&settings.server, startup.etcd_wal_dir.as_deref())?;
     if let Some(discovery) = &startup.discovery {
@@ -170,7 +170,7 @@ fn addresses(clients: &ClientListener) -> String {
     clients.urls(ListenerKind::Clients).join(",")
 }
 
-/// Returns the services for a connection of this listener.
+/// Returns the protocols served on this kind of listener.
 fn served(clients: &ClientListener, entrance: ListenerKind) -> ServedProtocols {
     match entrance {
         ListenerKind::Metrics => ServedProtocols::Metrics,
@@ -180,7 +180,7 @@ fn served(clients: &ClientListener, entrance: ListenerKind) -> ServedProtocols {
     }
 }
 
-/// Returns the other listeners, for the line that reports readiness.
+/// Describes the additional listeners for the readiness log message.
 fn others(clients: &ClientListener) -> String {
     let all = [("http", ListenerKind::Http), ("metrics", ListenerKind::Metrics)];
     all.into_iter()
@@ -213,7 +213,7 @@ async fn say_when_ready(member: Member, addresses: String, others: String) {
     }
 }
 
-/// Adapts the listener for the client protocol. It never ends by itself.
+/// Adapts the client listener to an endless stream of incoming connections.
 struct Incoming(ClientListener);
 
 impl Stream for Incoming {
@@ -231,8 +231,7 @@ impl Stream for Incoming {
     }
 }
 
-/// Each connection needs a file: raises the number of open files to the system's limit (Go's runtime does the same for etcd), and
-/// limits connections to that number.
+/// Raises the open file limit to the hard limit, as Go's runtime does for etcd, and caps connections to fit it.
 fn fit_to_files(limits: &mut Limits) {
     use rustix::process::{Resource, getrlimit};
     if let Err(error) = almadia_disk::raise_open_files_limit() {

@@ -3,15 +3,15 @@
 use super::file::SECTIONS;
 use super::table;
 
-/// A name up to this long may differ in at most one letter: short names are too similar for more.
+/// Names up to this length allow an edit distance of only one, because short names resemble each other.
 const SHORT_LEN: usize = 8;
 
-/// Words in the names of settings that restrict access.
+/// Keywords that identify security-related settings.
 const SAFETY: [&str; 11] = [
     "tls", "cert", "auth", "crl", "trusted", "secur", "cipher", "allowed", "ca-file", "key-file", "passw",
 ];
 
-/// Returns whether a setting with this name restricts access or encrypts.
+/// Returns whether the name suggests an access control or encryption setting.
 pub fn concerns_safety(name: &str) -> bool {
     SAFETY.iter().any(|part| name.contains(part))
 }

@@ -1,18 +1,18 @@
-//! Lists every setting of `almadia server`: etcd's, under etcd's names, and our own.
+//! Lists all settings of `almadia server`, both etcd-compatible and Almadia-specific.
 //!
-//! Flags, environment and config file are all read with this table. It holds no values and checks none.
+//! Flag, environment and config file parsing all use this table. It neither stores nor validates values.
 
 mod supported;
 mod unsupported;
 
 pub use supported::SECTIONS;
 
-/// One setting.
+/// The definition of a server setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Setting {
     /// The flag's name without dashes, which is the config file's key too.
     pub name: &'static str,
-    /// A switch works without a value (`--pre-vote`, `--pre-vote=false`); for other settings the help shows this word.
+    /// Whether the setting is a boolean flag (`--pre-vote`, `--pre-vote=false`) or requires a value.
     pub value: Value,
     pub treatment: SettingSupport,
     pub prefix: Prefix,
@@ -25,9 +25,9 @@ pub struct Setting {
 /// The prefix of a setting's environment variable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Prefix {
-    /// For a setting that etcd has.
+    /// `ETCD_`, for settings shared with etcd.
     Etcd,
-    /// For all others.
+    /// `ALMADIA_`, for Almadia-specific settings.
     Almadia,
 }
 
@@ -41,19 +41,19 @@ impl Prefix {
     }
 }
 
-/// The kind of value.
+/// The kind of value that a setting takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Value {
-    /// On or off.
+    /// A boolean flag.
     Switch,
-    /// Text; the help shows this word for it.
+    /// A string, with its placeholder for the help text.
     Text(&'static str),
 }
 
 /// Almadia's support for a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SettingSupport {
-    /// It works as described.
+    /// Fully supported.
     Used,
     /// Accepted without effect; a warning states this reason.
     Ignored(&'static str),
@@ -62,7 +62,7 @@ pub enum SettingSupport {
 }
 
 impl Setting {
-    /// Returns whether a variable with this prefix sets it.
+    /// Returns whether the setting can be set by an environment variable with this prefix.
     pub fn has_prefix(&self, prefix: Prefix) -> bool {
         prefix == self.prefix || FORMERLY_ETCD_PREFIX.contains(&self.name)
     }
@@ -74,13 +74,13 @@ impl Setting {
     }
 }
 
-/// Returns all settings: the supported ones first, then etcd's others.
+/// Returns all settings, with the supported ones first.
 pub fn settings() -> impl Iterator<Item = &'static Setting> {
     let supported = SECTIONS.iter().flat_map(|(_, settings)| *settings);
     supported.chain(unsupported::SETTINGS)
 }
 
-/// Finds a setting by its name, also by one from an earlier release; etcd 3.5 called some of them `experimental-…`.
+/// Looks up a setting by its current name, a former name, or its `experimental-` name in etcd 3.5.
 pub fn find(name: &str) -> Option<&'static Setting> {
     let name = name.strip_prefix("experimental-").unwrap_or(name);
     let renamed = RENAMED.iter().find(|(earlier, _)| *earlier == name);
@@ -88,7 +88,7 @@ pub fn find(name: &str) -> Option<&'static Setting> {
     settings().find(|setting| setting.name == name)
 }
 
-/// Names of earlier releases, each with the current one.
+/// Renamed settings, as (old name, current name).
 pub const RENAMED: &[(&str, &str)] = &[("wished-size", "target-size")];
 
 /// Almadia's own settings that an earlier release read with etcd's prefix, which still works.

@@ -1,4 +1,4 @@
-//! Checks settings as operators and installers write them.
+//! Tests the parsing and validation of server settings.
 
 use super::values::Values;
 use super::{ConfigError, Flags, LogFormat, Settings, with_two_dashes};
@@ -322,7 +322,7 @@ fn config_file_replaces_flags_and_environment() {
     );
 }
 
-/// A typing mistake must not switch off a protection: here, client certificates.
+/// A typo must not disable a security feature such as client certificate authentication.
 #[test]
 fn typo_in_file_or_environment_is_rejected_with_suggestion() {
     for (document, complaint) in [
@@ -411,7 +411,7 @@ fn security_settings_are_never_ignored() {
     );
 }
 
-/// Texts stay as written, numbers follow YAML 1.1, durations are nanoseconds or texts; the last of several values counts.
+/// Strings are kept verbatim, numbers follow YAML 1.1, durations are nanoseconds or strings, and the last value wins.
 #[test]
 fn config_file_values_are_parsed_by_type() {
     let document = "name: 1.10\nquota-backend-bytes: 4_294_967_296\nelection-timeout: 0x7d0\nheartbeat-interval: 0144\n\
@@ -432,7 +432,7 @@ fn config_file_values_are_parsed_by_type() {
     );
 }
 
-/// Kubernetes adds variables for its Services to every container, and images have their own: only etcd's names count.
+/// Variables injected for Kubernetes Services or defined by container images must not be treated as settings.
 #[test]
 fn unrelated_variables_produce_one_warning() {
     let foreign = [
@@ -623,8 +623,7 @@ fn omitted_addresses_are_derived() {
     assert_eq!(load("--log-format json").log_format, LogFormat::Json);
 }
 
-/// etcd starts with a wildcard address, which other members cannot use. Without an advertised one it names the address of the
-/// default route.
+/// Peers cannot connect to a wildcard address, so the default route's address is advertised instead, as in etcd.
 #[test]
 fn wildcard_address_is_not_advertised_by_default() {
     let config = load("--listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://0.0.0.0:2379");
@@ -645,7 +644,7 @@ fn wildcard_address_is_not_advertised_by_default() {
     assert_eq!(config.advertise_peer_urls, ["http://localhost:2380"]);
 }
 
-/// An address has many spellings, and lists may contain spaces.
+/// Equivalent forms of an address must compare equal, and lists may contain spaces.
 #[test]
 fn addresses_are_normalized_before_comparison() {
     for line in [

@@ -8,7 +8,7 @@ use almadia_client::parse;
 use almadia_net::tls::{CipherSuite, Scope, TlsFiles, TlsSettings, Version};
 use std::path::PathBuf;
 
-/// A self-signed certificate is valid for at most this many years.
+/// Maximum validity of a self-signed certificate, in years.
 const YEARS_MAX: u32 = 100;
 
 /// The names of the settings for clients or peers, where they differ by more than the prefix `peer-`.

@@ -40,7 +40,7 @@ impl Values {
         self.parsed(name, |text| within(parse::whole(text).ok(), &range))
     }
 
-    /// Like [`Values::number`], and with `KiB`, `MiB` or `GiB` too.
+    /// Like [`Values::number`], but also accepts a `KiB`, `MiB` or `GiB` suffix.
     pub(super) fn bytes<T>(&self, name: &str, range: RangeInclusive<T>) -> Result<Option<T>, ConfigError>
     where
         T: TryFrom<u64> + PartialOrd + Display,

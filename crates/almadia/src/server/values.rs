@@ -1,7 +1,6 @@
-//! Collects the settings as written, each with its source for error messages.
+//! Collects raw setting values, each with its source for error messages.
 //!
-//! The command line wins over the environment; a config file replaces both, as in etcd. It does not check whether a value makes
-//! sense.
+//! Flags override the environment, and a config file replaces both, as in etcd. Values are not validated here.
 
 use super::ConfigError;
 use super::file::{self, Entry};
@@ -12,7 +11,7 @@ use almadia_client::parse;
 use almadia_server::config::ApiObject;
 use std::collections::BTreeMap;
 
-/// An unknown name in the file counts as a typing mistake if it is at most this many changes from a known one.
+/// Maximum edit distance at which an unknown config file key is treated as a typo.
 const FILE_TYPOS_MAX: usize = 2;
 
 /// The source of a value.
@@ -22,7 +21,7 @@ pub enum ValueSource {
     Flag,
     /// The setting's environment variable.
     Environment,
-    /// The config file of this path.
+    /// The config file at this path.
     File(String),
 }
 
@@ -35,7 +34,7 @@ pub struct RawValue {
     pub place: ValueSource,
 }
 
-/// Facts about this container's pod, from variables that the manifest fills through the downward API.
+/// Pod metadata from environment variables set through the Kubernetes downward API.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pod {
     /// `POD_NAME`; by default the host name, which is the same in a pod.
@@ -46,7 +45,7 @@ pub struct Pod {
     pub api: Option<String>,
 }
 
-/// All values that were set.
+/// The raw values of all explicitly configured settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Values {
     /// This process's pod. It is not a setting, so it is read from the environment even with a config file.
@@ -62,7 +61,7 @@ pub struct Values {
 const ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 impl Pod {
-    /// Returns an object in the pod's namespace; the error names what the environment lacks.
+    /// Returns a handle to an object in the pod's namespace. The error names the missing environment variable.
     pub(super) fn object(&self, name: &str) -> Result<ApiObject, &'static str> {
         Ok(ApiObject {
             namespace: self
@@ -99,8 +98,8 @@ impl Pod {
 }
 
 impl Values {
-    /// Combines flags and environment, or reads the config file that one of them names. `environment` has every variable of the
-    /// process.
+    /// Combines flags and environment, or reads the config file that one of them names. `environment` has every
+    /// variable of the process.
     pub fn gather(
         flags: &BTreeMap<&'static str, String>,
         environment: &[(String, String)],
@@ -148,7 +147,7 @@ impl Values {
         Ok(from_file)
     }
 
-    /// Adds a flag, which wins over its variable.
+    /// Adds a flag, overriding the corresponding environment variable.
     fn take_flag(&mut self, name: &'static str, text: &str) -> Result<(), ConfigError> {
         if self.text(name).is_some_and(|variable| variable != text) {
             let variable = table::find(name).map(Setting::environment).unwrap_or_default();
@@ -159,7 +158,7 @@ impl Values {
         self.check_switch(name)
     }
 
-    /// A switch with an empty value (`--client-cert-auth=$FORGOTTEN`) does not mean false.
+    /// Rejects an empty boolean value (`--client-cert-auth=$FORGOTTEN`) instead of treating it as false.
     fn check_switch(&self, name: &str) -> Result<(), ConfigError> {
         let is_switch = table::find(name).is_some_and(|setting| setting.value == Value::Switch);
         if is_switch && self.text(name).is_some_and(str::is_empty) {
@@ -201,7 +200,7 @@ impl Values {
         self.check_switch(setting.name)
     }
 
-    /// Adds the variables that are settings; returns the unexpected ones with either prefix.
+    /// Adds settings from the environment, and returns unrecognized `ETCD_` and `ALMADIA_` variables.
     fn take_environment<'a>(&mut self, environment: &'a [(String, String)]) -> Vec<(&'a str, &'a str)> {
         let mut unknown = Vec::new();
         // An empty variable counts as not set, as in etcd.
@@ -271,7 +270,7 @@ impl Values {
     }
 }
 
-/// Returns whether a value switches the setting off: a switch that is false, an empty text.
+/// Returns whether the value disables the setting, such as `false` or an empty string.
 pub fn asks_for_nothing(setting: &Setting, text: &str) -> bool {
     text.is_empty() || (setting.value == Value::Switch && says_no(text))
 }

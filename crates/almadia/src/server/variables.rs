@@ -4,8 +4,8 @@ use super::suggestion::{self, concerns_safety};
 use super::table::{self, Prefix};
 use super::{ConfigError, root_password};
 
-/// An unknown name counts as a typing mistake if it is at most this many changes from a known one. Bitnami's image has
-/// an `ETCD_CONF_FILE` of its own, two changes from `ETCD_CONFIG_FILE`.
+/// Maximum edit distance at which an unknown variable is treated as a typo. Bitnami's image defines `ETCD_CONF_FILE`,
+/// which is only two edits from `ETCD_CONFIG_FILE`.
 const TYPOS_MAX: usize = 1;
 
 /// The variables of the client commands, which often share a shell or a container with the server.
@@ -32,7 +32,7 @@ pub(super) fn environment() -> Vec<(String, String)> {
         .collect()
 }
 
-/// Reports the settings that [`environment`] omits: as warnings, or as an error for one that restricts access.
+/// Warns about setting variables that are not valid UTF-8, or fails if one is security-related.
 pub(super) fn check_encoding(warnings: &mut Vec<String>) -> Result<(), ConfigError> {
     for (key, _) in std::env::vars_os().filter(|(_, value)| value.to_str().is_none()) {
         let key = key.to_string_lossy();
@@ -47,7 +47,7 @@ pub(super) fn check_encoding(warnings: &mut Vec<String>) -> Result<(), ConfigErr
     Ok(())
 }
 
-/// Returns the prefix of a variable, and the rest as the name of a flag.
+/// Splits a variable name into its prefix and the corresponding flag name.
 pub(super) fn split(key: &str) -> Option<(Prefix, String)> {
     let (prefix, name) = key.split_once('_')?;
     let prefix = [Prefix::Etcd, Prefix::Almadia]
@@ -56,7 +56,7 @@ pub(super) fn split(key: &str) -> Option<(Prefix, String)> {
     Some((prefix, name.to_lowercase().replace('_', "-")))
 }
 
-/// Whether a variable that is not in the table of settings needs no warning. etcd warns about those of a Service.
+/// Returns whether an unknown variable needs no warning. Unlike in etcd, Kubernetes Service variables are exempt.
 pub(super) fn is_expected(prefix: Prefix, key: &str, text: &str) -> bool {
     match prefix {
         Prefix::Etcd => root_password::VARIABLES.contains(&key),
@@ -64,7 +64,7 @@ pub(super) fn is_expected(prefix: Prefix, key: &str, text: &str) -> bool {
     }
 }
 
-/// Whether Kubernetes made this variable for a Service, like `ETCD_PEER_PORT=tcp://10.0.0.1:2380` for one named `etcd-peer`.
+/// Detects a Kubernetes Service variable, such as `ETCD_PEER_PORT=tcp://10.0.0.1:2380` for the Service `etcd-peer`.
 pub(super) fn is_of_a_service(key: &str, text: &str) -> bool {
     let is_port = |text: &str| text.parse::<u16>().is_ok();
     match key.split('_').collect::<Vec<_>>()[..] {
@@ -82,8 +82,8 @@ pub(super) fn is_of_a_service(key: &str, text: &str) -> bool {
     }
 }
 
-/// Rejects an unknown variable that is probably meant to restrict access, unless the setting that it resembles `is_set`.
-/// Images have variables of their own with etcd's prefix, so those count only if they resemble a setting.
+/// Rejects an unknown variable that is probably meant to restrict access, unless the setting that it resembles
+/// `is_set`. Images have variables of their own with etcd's prefix, so those count only if they resemble a setting.
 pub(super) fn check_unknown(key: &str, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
     let Some((prefix, name)) = split(key) else {
         return Ok(());

@@ -1,7 +1,7 @@
-//! Reads a YAML document with every scalar as written.
+//! Parses a YAML document, preserving scalars verbatim.
 //!
-//! An ordinary reader turns `name: 1.10` into `1.1` and rejects a key that comes twice. The caller must decide both, because it
-//! knows each setting. So this reads twice: first the structure, then the texts in it.
+//! A standard parser turns `name: 1.10` into `1.1` and rejects duplicate keys, but the caller must handle both per
+//! setting. The document is therefore parsed twice: first for its structure, then for the scalar strings.
 
 use serde::Deserialize;
 use serde::de::{
@@ -19,14 +19,14 @@ pub enum Node {
     Text(String),
     /// The items of a sequence.
     List(Vec<Self>),
-    /// The entries of a mapping in the document's order; a key may come twice.
+    /// The entries of a mapping in document order, including duplicate keys.
     Map(Vec<(String, Self)>),
 }
 
 /// Reads the first document of a text; [`Node::Nothing`] for an empty one.
 ///
 /// # Errors
-/// Says why the text is not YAML.
+/// Fails if the text is not valid YAML.
 pub fn read(text: &str) -> Result<Node, yaml_serde::Error> {
     let first = || yaml_serde::Deserializer::from_str(text).next();
     let Some(document) = first() else {
@@ -36,7 +36,7 @@ pub fn read(text: &str) -> Result<Node, yaml_serde::Error> {
     first().map_or(Ok(Node::Nothing), |document| shape.deserialize(document))
 }
 
-/// The kind of each node.
+/// The structure of a YAML node, without its scalar values.
 #[derive(Debug)]
 enum Shape {
     Nothing,
@@ -132,7 +132,7 @@ impl<'de> DeserializeSeed<'de> for &Shape {
     }
 }
 
-/// Reads a sequence or a mapping with values of these kinds.
+/// Deserializes a sequence or mapping whose values have the given shapes.
 struct CollectionVisitor<'a>(&'a [Shape]);
 
 impl<'de> Visitor<'de> for CollectionVisitor<'_> {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn mappings_are_merged() {
+    fn merge_keys_are_expanded() {
         let document = "x: &x {a: 1, b: 2}\ny: {<<: *x, b: 3}\n";
         let Node::Map(entries) = read(document).unwrap() else {
             panic!("a mapping")

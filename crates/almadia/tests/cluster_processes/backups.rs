@@ -30,7 +30,7 @@ fn json(output: &Output) -> Value {
     serde_json::from_str(&succeeded(output)).unwrap()
 }
 
-/// The new cluster: its members have no directories yet.
+/// The cluster to restore into, whose members initially have no data directories.
 struct RestoredCluster {
     deployment: Deployment,
     list: String,
@@ -96,8 +96,8 @@ async fn filled(old: &Deployment) -> Vec<KeyValue> {
     old.client(0).await.contents("k/").await.unwrap().pairs
 }
 
-/// `snapshot status` prints what the member reported. If any byte is wrong or the end is missing, `status` and `restore` reject the
-/// file in one line, and `restore` leaves no files behind.
+/// Checks that `snapshot status` matches the member's status. `status` and `restore` must reject a corrupt or truncated
+/// file with a one-line error, and `restore` must leave no files behind.
 fn is_checked(file: &Path, old: &Deployment, heirs: &RestoredCluster, revision: i64) {
     let path = file.to_str().unwrap();
     let told = json(&almadia(&["snapshot", "status", path, "-o", "json"]));
@@ -140,7 +140,7 @@ fn is_checked(file: &Path, old: &Deployment, heirs: &RestoredCluster, revision: 
     }
 }
 
-/// A watch from before the backup gets an error with the revision from which it can start again.
+/// Checks that a watch from a pre-backup revision fails and reports the revision to restart from.
 async fn old_watches_begin_anew(heirs: &Deployment, revision: i64, compacted: i64) {
     let create = RequestUnion::CreateRequest(pb::WatchCreateRequest {
         key: "k/".into(),
@@ -167,7 +167,7 @@ async fn old_watches_begin_anew(heirs: &Deployment, revision: i64, compacted: i6
     assert_eq!(told, compacted);
 }
 
-/// The users are restored, with their passwords and permissions.
+/// Checks that users are restored with their passwords and permissions.
 fn users_are_there(heirs: &Deployment) {
     succeeded(&heirs.almadia(&["auth", "enable"]));
     let as_user = |user: &str, words: &[&str]| {
@@ -195,7 +195,7 @@ async fn ids(of: &Deployment) -> Vec<u64> {
     ids
 }
 
-/// Saves the data of one member, writes another change, checks the file, and restores the directories of the new members from it.
+/// Saves a snapshot, makes one more write, verifies the file, and restores it into the new members' directories.
 async fn made_heirs(old: &Deployment, revision: i64) -> RestoredCluster {
     let file: PathBuf = old.directory().join("backup.db");
     let words = ["snapshot", "save", file.to_str().unwrap(), "-o", "json"];
@@ -215,7 +215,7 @@ async fn made_heirs(old: &Deployment, revision: i64) -> RestoredCluster {
     heirs
 }
 
-/// Every key is restored, read through each member; the lease has its key and its time.
+/// Checks that every member serves all restored keys, and that the lease kept its key and TTL.
 async fn everything_is_there(heirs: &Deployment, pairs: &[KeyValue]) {
     for ordinal in 0..3 {
         let contents = heirs.client(ordinal).await.contents("k/").await;

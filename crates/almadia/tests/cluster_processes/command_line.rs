@@ -1,6 +1,6 @@
-//! Runs each client command against real members, for programs (`-o json`).
+//! Tests the JSON output (`-o json`) of every client command against real members.
 //!
-//! The program itself lists its commands, so that none is missing. `tests/cluster_processes/client` covers their texts for people and their failures.
+//! Commands are enumerated from the clap definition. The `client` module covers text output and errors.
 
 use crate::deployment::{Deployment, PATIENCE, PROGRAM, STABLE_LEADER, succeeded};
 use crate::membership::GrowingCluster;
@@ -23,7 +23,7 @@ const ELSEWHERE: [(&str, &str); 6] = [
     ("migrate", "migration.rs"),
 ];
 
-/// Collects the commands without subcommands, as a user types them.
+/// Collects the full names of all leaf commands.
 fn leaves(of: &clap::Command, path: &str, into: &mut BTreeSet<String>) {
     if !of.has_subcommands() {
         into.insert(path.to_owned());
@@ -40,7 +40,7 @@ fn all_commands() -> BTreeSet<String> {
     found
 }
 
-/// Runs commands and stores which ones have run.
+/// Runs commands and records which ones were covered.
 struct Shell<'a> {
     deployment: &'a Deployment,
     all: BTreeSet<String>,
@@ -121,7 +121,7 @@ impl RunningCommand {
         serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"))
     }
 
-    /// Sends Ctrl-C: the command succeeds, and prints nothing more.
+    /// Sends SIGINT, and asserts that the command exits successfully without further output.
     fn interrupt(mut self) {
         kill_process(Pid::from_child(&self.child), Signal::INT).unwrap();
         let mut rest = String::new();
@@ -191,7 +191,7 @@ fn locks_and_elections(shell: &mut Shell) {
     shell.tells(&["get", "--prefix", "chair/"], "/count", &0.into());
 }
 
-/// Existing keys and new changes are copied; here into the same cluster, under another prefix.
+/// Checks that existing keys and new changes are mirrored to another prefix in the same cluster.
 fn mirrors(shell: &mut Shell) {
     shell.json(&["put", "from/a", "1"]);
     shell.json(&["put", "from/b", "2"]);
@@ -260,7 +260,7 @@ fn care(shell: &mut Shell) {
     }
 }
 
-/// The hash over the same history is equal on all members, and a backup has the same one.
+/// Checks that all members and a snapshot report the same hash at the same revision.
 async fn copies(shell: &mut Shell<'_>) {
     let revision = shell.deployment.caught_up().await.to_string();
     let hashes = shell.json(&["hashkv", "--cluster", "--rev", &revision]);
@@ -323,7 +323,7 @@ fn users(shell: &mut Shell) {
     shell.tells(&["user", "list"], "/users", &json!(["root"]));
 }
 
-/// Waits until `status` prints this: members check for changes ten times a second.
+/// Waits until the `status` output contains `words`. Members poll for changes every 100 ms.
 fn until_told(shell: &mut Shell<'_>, words: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -336,7 +336,7 @@ fn until_told(shell: &mut Shell<'_>, words: &str) {
     }
 }
 
-/// A learner is added, started, promoted, given another address and removed.
+/// Adds, starts and promotes a learner, then updates its address and removes it.
 async fn members(growing: &mut GrowingCluster, done: &mut BTreeSet<String>) {
     let url = growing.peer_url(3);
     let mut shell = Shell::new(&growing.deployment);

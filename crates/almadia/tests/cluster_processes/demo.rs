@@ -1,4 +1,4 @@
-//! Runs the README's first command.
+//! Tests `almadia demo`, the first command in the README.
 
 use crate::deployment::{PATIENCE, PROGRAM, almadia_at, succeeded};
 use rustix::process::{Pid, Signal, kill_process};
@@ -112,7 +112,7 @@ fn keep_flag_leaves_cluster_running() {
     }
 }
 
-/// The process has ended, but its new parent has not read the exit code yet.
+/// Returns true if the process has exited but has not been reaped.
 fn is_zombie(pid: &str) -> bool {
     let status = std::fs::read_to_string(Path::new("/proc").join(pid).join("stat")).unwrap_or_default();
     status

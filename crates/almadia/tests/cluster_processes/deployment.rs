@@ -1,4 +1,4 @@
-//! Runs members as processes in a temporary directory that end with the test.
+//! Runs member processes in a temporary directory for the duration of a test.
 //!
 //! It waits by polling, never by sleeping for a fixed time.
 
@@ -11,13 +11,13 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// The time limit of each step, on a machine that is busy with other tests.
+/// Timeout for each test step, generous enough for a heavily loaded machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// For tests that are not about elections. With default timers a member that stalls for a second loses its leadership.
+/// A long election timeout for tests that need a stable leader. By default, a one-second stall causes an election.
 pub const STABLE_LEADER: &str = "--election-timeout=5000";
 
-/// The time limit of one request to one member.
+/// Timeout for a single request.
 const ASK_MAX: Duration = Duration::from_secs(8);
 
 /// The polling interval.
@@ -26,7 +26,7 @@ const POLL: Duration = Duration::from_millis(20);
 /// The program under test.
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_almadia");
 
-/// A cluster of processes with its helpers for tests.
+/// A test fixture for a cluster of member processes.
 pub struct Deployment {
     /// The processes.
     pub cluster: LocalCluster,
@@ -95,7 +95,7 @@ impl Deployment {
         (deployment, leader)
     }
 
-    /// Waits until every member serves and follows one leader. A leader alone shows only that a majority has started.
+    /// Waits until every member is ready and follows the same leader. An election only proves that a quorum is up.
     pub async fn all_serve(&self) -> Leader {
         self.first_serve(self.urls.len()).await
     }
@@ -123,7 +123,7 @@ impl Deployment {
         .await
     }
 
-    /// Waits until one member's list of members, confirmed by a quorum, is as expected.
+    /// Polls a member's linearizable member list until it meets the expectation.
     pub async fn lists(
         &self,
         ordinal: usize,
@@ -144,7 +144,7 @@ impl Deployment {
         }
     }
 
-    /// Repeats an observation until it succeeds; a timeout shows its last error.
+    /// Retries `observe` until it succeeds. Panics with its last error on timeout.
     pub async fn until<T>(&self, mut observe: impl FnMut() -> Result<T, String>) -> T {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -160,7 +160,7 @@ impl Deployment {
         }
     }
 
-    /// Waits until a text contains all these parts, and returns it.
+    /// Polls `read` until its output contains all `parts`, and returns that output.
     pub async fn until_contains(&self, parts: &[&str], mut read: impl FnMut() -> String) -> String {
         self.until(|| {
             let text = read();
@@ -203,7 +203,7 @@ impl Deployment {
         asked.unwrap_or_else(|late| Err(late.to_string()))
     }
 
-    /// Each member's status, from the first round in which all of them respond.
+    /// Polls until all members respond, and returns their statuses.
     pub async fn statuses(&self) -> Vec<StatusResponse> {
         let all = |statuses: &Statuses| statuses.iter().map(|status| status.clone().ok()).collect();
         self.wait("the status of every member", all).await
@@ -265,7 +265,7 @@ pub fn almadia_at(urls: &[String], words: &[&str]) -> Output {
         .unwrap()
 }
 
-/// Standard output of a command that must succeed.
+/// Asserts that the command succeeded, and returns its standard output.
 #[track_caller]
 pub fn succeeded(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -274,7 +274,7 @@ pub fn succeeded(output: &Output) -> String {
     text
 }
 
-/// Runs a member that must refuse to start; returns the one line with the reason.
+/// Asserts that the member fails to start, and returns its one-line error.
 pub async fn refused(mut command: Command) -> String {
     let mut child = command
         .stdout(Stdio::null())

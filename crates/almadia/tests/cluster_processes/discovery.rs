@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Serves until the test process ends, and counts the queries.
+/// Starts a DNS server that runs until the process exits. Returns its address and a query counter.
 fn name_server(ports: Vec<u16>) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let (address, queries) = (socket.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));

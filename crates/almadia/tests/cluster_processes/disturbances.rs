@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 const TERMS_MAX: u64 = 2;
 
-/// The number of measured kills; the median counts, since other tests keep the machine busy.
+/// Number of leader kills to measure. The median is used to reduce noise from concurrent tests.
 const KILLS: usize = 3;
 
-/// Acknowledged writes before and after a disturbance.
+/// Number of writes to wait for before and after a fault.
 const WRITES: i64 = 50;
 
-/// Waits until the members' revision has grown by this much.
+/// Waits until the revision has advanced by `count`.
 async fn written(deployment: &Deployment, count: i64) {
     let mut first = None;
     let revision = |statuses: &Statuses| {
@@ -73,7 +73,7 @@ async fn leader_kill_causes_no_lost_writes_or_errors() {
     );
 }
 
-/// A leader that must stop transfers leadership first: the others continue in one new term, and the process exits with success.
+/// The term must advance only once, and the process must exit successfully.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopping_leader_transfers_leadership() {
     let (mut deployment, leader) = Deployment::of_three_with(&[STABLE_LEADER]).await;

@@ -1,6 +1,7 @@
-//! Starts members from data directories that etcd 3.7.1 wrote, and after etcd's recipes for `member`.
+//! Tests startup from etcd 3.7.1 data directories, and etcd's procedures for the `member` directory.
 //!
-//! `scripts/etcd/write-directories.py` makes the directories. `scripts/interop/runbooks.py` runs whole procedures with etcd's tools.
+//! `scripts/etcd/write-directories.py` makes the directories. `scripts/interop/runbooks.py` runs whole procedures with
+//! etcd's tools.
 
 use crate::deployment::{Deployment, PROGRAM, refused, succeeded};
 use std::fs;
@@ -47,7 +48,7 @@ async fn read_color(deployment: &Deployment) -> String {
         .to_owned()
 }
 
-/// Returns a stopped member whose `color` is `old`.
+/// Returns a stopped member in which the key `color` has the value `old`.
 async fn used() -> (Deployment, PathBuf) {
     let mut deployment = Deployment::planned(1);
     deployment.cluster.start(0).unwrap();
@@ -90,7 +91,7 @@ async fn possibly_incomplete_directory_is_rejected_unchanged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wal_in_another_directory_is_found_by_its_flag() {
+async fn import_honors_wal_dir_flag() {
     let (mut deployment, data_dir) = planned_on("stopped-red-alone", 1);
     let wal_dir = deployment.directory().join("wal");
     fs::rename(data_dir.join("member/wal"), &wal_dir).unwrap();
@@ -101,8 +102,8 @@ async fn wal_in_another_directory_is_found_by_its_flag() {
     assert_eq!(read_color(&deployment).await, "red");
 }
 
-/// The two snapshots have the same revision, and etcd gives all three directories one cluster id. Members with different cluster ids
-/// refuse each other in the handshake.
+/// The two snapshots have the same revision, and etcd gives all three directories one cluster id. Members with
+/// different cluster ids refuse each other in the handshake.
 #[test]
 fn only_members_with_same_data_get_same_cluster_id() {
     let [a, b, c] = ["restored-red-a", "restored-red-b", "restored-tan-c"].map(|name| {
@@ -139,7 +140,7 @@ async fn single_member_cluster_warns_about_other_listed_members() {
         .await;
 }
 
-/// Gardener's etcd-backup-restore deletes a data directory in which `member/wal` is not found, and stops at any other error.
+/// Gardener's etcd-backup-restore deletes a data directory that lacks `member/wal`, and aborts on any other error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_member_dir_is_served_and_missing_one_is_rejected() {
     let (mut deployment, data_dir) = used().await;

@@ -1,7 +1,6 @@
-//! Runs etcd's own command line, unchanged, against a cluster.
+//! Runs an unmodified etcdctl against a cluster.
 //!
-//! Skipped with a visible message where there is no etcdctl: `scripts/fetch-etcd.sh DIR` downloads one, and ALMADIA_ETCDCTL_BIN is
-//! its path.
+//! Reported as skipped unless `ALMADIA_ETCDCTL_BIN` points to an etcdctl. `scripts/fetch-etcd.sh DIR` downloads one.
 
 use crate::deployment::{Deployment, STABLE_LEADER, succeeded};
 use almadia_test_support::skipped;

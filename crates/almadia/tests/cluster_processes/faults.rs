@@ -15,7 +15,7 @@ fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap()
 }
 
-/// An isolated leader keeps running and answers stale reads; the others elect another one; after healing it follows.
+/// An isolated leader keeps serving stale reads while a new leader is elected, and rejoins as a follower.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_is_isolated_and_healed() {
     let (deployment, leader) = of_three().await;
@@ -59,8 +59,7 @@ async fn leader_is_isolated_and_healed() {
         .await;
 }
 
-/// Only the two followers cannot reach each other: the leader stays, writes reach all members, and the isolation ends after its
-/// time.
+/// A partition between the two followers must affect neither leadership nor replication, and must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partial_partition_heals_after_timeout() {
     let (deployment, leader) = Deployment::of_three_with(&[FLAG, STABLE_LEADER]).await;
@@ -111,7 +110,7 @@ async fn crash_request_kills_leader() {
     deployment.caught_up().await;
 }
 
-/// Off by default: each request is rejected with the name of the flag, and the error for an unknown member lists the members.
+/// The rejection must name the flag, and the error for an unknown member must list the valid members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fault_injection_requires_flag() {
     let (mut deployment, leader) = Deployment::of_three_with(&[STABLE_LEADER]).await;

@@ -54,7 +54,7 @@ impl Clients {
         clients
     }
 
-    /// Waits for this many further calls.
+    /// Waits until the clients have made `more` additional calls.
     async fn have_called(&self, more: u32) {
         let enough = self.calls.load(Ordering::Relaxed) + more;
         let deadline = Instant::now() + PATIENCE;
@@ -111,7 +111,7 @@ async fn call_until_stopped(
     complaints
 }
 
-/// Starts three members, the last one with clients, and stops that one; also as the leader.
+/// Stops a member under load with the action `goes`, both as leader and as follower. Clients must see no errors.
 async fn check(goes: &str, comes_back: &str) {
     let mut set = StatefulSet::of(3, 3).await;
     let urls = [2, 0, 1].map(|ordinal: usize| set.deployment.urls[ordinal].clone());
@@ -131,20 +131,20 @@ async fn check(goes: &str, comes_back: &str) {
     }
 }
 
-/// As `kubectl scale` does it: the target size becomes smaller, and the pod gets the signal to stop.
+/// Simulates `kubectl scale`, which lowers the target size and sends SIGTERM to the pod.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_removed_by_scaling_finishes_its_calls() {
+async fn scale_down_drains_in_flight_requests() {
     check("scale 2", "scale 3").await;
 }
 
 /// Only the target size changes, and the members see it before any of them gets a signal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_that_leaves_by_itself_finishes_its_calls() {
+async fn leaving_member_drains_requests_without_signal() {
     check("wish 2", "scale 3").await;
 }
 
-/// A restarted member stays a member.
+/// A restart does not change the membership.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restarted_member_finishes_its_calls() {
+async fn restart_drains_in_flight_requests() {
     check("stop 2", "start 2").await;
 }

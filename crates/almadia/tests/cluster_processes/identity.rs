@@ -51,7 +51,7 @@ async fn member_missing_from_initial_cluster_is_rejected() {
     assert!(line.contains("--initial-cluster"), "{line}");
 }
 
-/// A member that restarts without its disk neither starts a new cluster nor votes: it waits and logs that, and the others continue.
+/// A wiped member must neither bootstrap a new cluster nor vote, and the other members must stay available.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_member_waits_and_logs_reason() {
     let (mut deployment, leader) = Deployment::of_three().await;
@@ -120,7 +120,7 @@ async fn peers_reconnect_after_member_address_changes() {
     assert_eq!(contents.pairs.len(), 3);
 }
 
-/// Names of members and their current addresses.
+/// A hosts file that maps member names to their current addresses.
 struct Names {
     hosts: tempfile::NamedTempFile,
 }

@@ -14,10 +14,10 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-/// Settings as an installer writes them: names without dashes, and values.
+/// Installer settings, as pairs of flag name (without leading dashes) and value.
 type Settings = Vec<(&'static str, String)>;
 
-/// Machines with certificates, for the members that an installer starts on them.
+/// Simulated machines and certificates for installer tests.
 struct InstallFixture {
     office: CertificateDirectory,
     deployment: Deployment,
@@ -27,7 +27,7 @@ struct InstallFixture {
 }
 
 impl InstallFixture {
-    /// Certificates as kubeadm makes them: server and peer certificates work in both directions.
+    /// Creates the fixture. As with kubeadm, server and peer certificates allow both client and server authentication.
     fn new(machines: usize) -> Self {
         let office = CertificateDirectory::new();
         let authority = issue::authority("etcd-ca", DAY).unwrap();
@@ -80,7 +80,7 @@ impl InstallFixture {
         self.office.text(&format!("{kind}-{machine}.{ending}"))
     }
 
-    /// Starts the program with exactly these settings; the test's own environment does not reach it.
+    /// Starts a member with `command`, without inheriting the test's environment.
     fn start(&mut self, machine: usize, mut command: Command) {
         for (name, _) in std::env::vars_os() {
             if name.to_str().is_some_and(|name| name.starts_with("ETCD_")) {
@@ -126,7 +126,7 @@ impl InstallFixture {
             .unwrap()
     }
 
-    /// The flags of kubeadm's static pod (`etcd.yaml`) on this machine; with `experimental` as for etcd 3.5, without it as for 3.6.
+    /// Returns the flags of kubeadm's `etcd.yaml`: for etcd 3.5 (`experimental-`) if `is_old`, otherwise for 3.6.
     fn kubeadm(&self, machine: usize, initial_cluster: String, is_old: bool) -> Settings {
         let (client, peer) = (self.client_url(machine), self.peer_url(machine));
         let local = format!("https://127.0.0.1:{}", self.client_port(machine));
@@ -242,7 +242,7 @@ fn port_of(url: &str) -> &str {
     url.rsplit(':').next().unwrap()
 }
 
-/// Returns the program under the name `etcd`, as installers start it.
+/// Builds a command that invokes the binary as `etcd`, as installers do.
 fn etcd() -> Command {
     let mut command = Command::new(PROGRAM);
     command.arg0("etcd");
@@ -317,7 +317,7 @@ async fn kubeadm_member_starts_and_second_member_joins() {
     probe(&site, 1, "/readyz").await;
 }
 
-/// Returns the ID of the only learner, as a command accepts it.
+/// Returns the only learner's ID, formatted as a command-line argument.
 fn learner(listed: &serde_json::Value) -> String {
     let members = listed["members"].as_array().unwrap();
     let learner = members.iter().find(|member| member["learner"] == true);

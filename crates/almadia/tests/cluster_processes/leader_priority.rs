@@ -1,4 +1,4 @@
-//! Tests that `--leader-priority` reaches consensus, whose own tests cover the rules.
+//! Tests that `--leader-priority` is passed to the consensus layer, which tests the detailed rules.
 
 use crate::deployment::Deployment;
 use almadia_testbed::remote::agreed_leader;

@@ -1,4 +1,4 @@
-//! Follows docs/operating/disaster-recovery.md from a surviving member.
+//! Tests recovery from a surviving member, as described in docs/operating/disaster-recovery.md.
 
 use crate::deployment::{Deployment, PATIENCE, almadia_at, succeeded};
 use crate::self_managed::StatefulSet;
@@ -15,7 +15,7 @@ async fn has(deployment: &Deployment, ordinal: usize, key: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn survivor_snapshots_last_write_and_recovers_alone() {
+async fn sole_survivor_saves_current_snapshot_and_recovers() {
     let (mut deployment, _) = Deployment::of_three().await;
     let revision = deployment.client(0).await.put("last", "v").await.unwrap();
     deployment.caught_up().await;
@@ -49,7 +49,7 @@ async fn survivor_snapshots_last_write_and_recovers_alone() {
     deployment.says(0, "belongs to another cluster").await;
 }
 
-/// As the chart does it: every pod gets the setting, and keeps it.
+/// As with the Helm chart, the recovery setting is applied to every pod and stays set.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn self_managed_cluster_recovers_from_designated_survivor() {
     let mut set = StatefulSet::of(3, 3).await;

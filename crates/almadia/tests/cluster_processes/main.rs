@@ -1,7 +1,7 @@
-//! Tests the promises of `tests/REQUIREMENTS.md` with real processes on loopback.
+//! Tests the requirements in `tests/REQUIREMENTS.md` with real processes on loopback.
 //!
-//! Most tests start their own members with `almadia server`, break something, and check the result. All are one test program,
-//! since each program would link the whole product again.
+//! Most tests start members with `almadia server`, inject a fault, and check the result. They share one test binary to
+//! avoid linking the whole product repeatedly.
 #![allow(clippy::unwrap_used, reason = "a test may fail by it")]
 
 mod backups;

@@ -72,7 +72,7 @@ impl GrowingCluster {
         ClusterClient::new(self.deployment.client(ordinal).await.channel())
     }
 
-    /// Waits until the member list from one member, confirmed by a majority, is as expected.
+    /// Polls a member's linearizable member list until it meets the expectation.
     pub async fn lists(
         &self,
         ordinal: usize,
@@ -82,7 +82,7 @@ impl GrowingCluster {
         self.deployment.lists(ordinal, what, is_so).await
     }
 
-    /// Removes a member, and repeats that while the cluster is unhealthy; returns the remaining members.
+    /// Removes a member, retrying while the cluster is unhealthy. Returns the remaining members.
     async fn remove(&self, through: usize, id: u64) -> Vec<pb::Member> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -102,7 +102,7 @@ impl GrowingCluster {
         }
     }
 
-    /// Adds a member, and repeats that while the cluster is unhealthy: it may just have lost or gained one.
+    /// Adds a member, retrying while the cluster is unhealthy, as it may be after a membership change.
     async fn add(&self, through: usize, ordinal: usize, is_learner: bool) -> pb::MemberAddResponse {
         let deadline = Instant::now() + PATIENCE;
         loop {

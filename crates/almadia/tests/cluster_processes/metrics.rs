@@ -54,7 +54,7 @@ pub async fn wait_for_value(deployment: &Deployment, ordinal: usize, start: &str
     deployment.until(observe).await;
 }
 
-/// Reads the type and the names of the labels of each metric, by its name.
+/// Parses each metric's type and label names into a map keyed by metric name.
 fn read(text: &str, into: &mut BTreeMap<String, String>) {
     let mut kind = "";
     let mut name = "";
@@ -153,7 +153,7 @@ async fn of_a_set() -> String {
     }
 }
 
-/// The metrics of quotas exist only for configured prefixes.
+/// Sets a quota, because quota metrics are exported only for configured prefixes.
 async fn set_quota(deployment: &Deployment) {
     let mut request = QuotaSetRequest::default();
     let quota = request.quota.insert(Quota::default());
@@ -216,7 +216,7 @@ async fn metrics_reflect_requests() {
     wait_for_value(&deployment, leader.ordinal, put, 20.0).await;
 }
 
-/// The last member of a lost majority stops reporting a leader, and reports one again after an election.
+/// The surviving member must report a leader again once one is elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_reports_no_leader_after_quorum_loss() {
     let (mut deployment, leader) = Deployment::of_three().await;
@@ -233,7 +233,7 @@ async fn member_reports_no_leader_after_quorum_loss() {
     wait_for_value(&deployment, survivor, "etcd_server_has_leader ", 1.0).await;
 }
 
-/// A request that waits for a missing majority is reported: in the log, in a counter, and by `almadia status`.
+/// A request blocked by quorum loss must appear in the log, in a counter and in `almadia status`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_request_is_reported_with_cause() {
     // Only the first slow request of a cause is logged in full, so no other request may reach the threshold.

@@ -1,6 +1,6 @@
-//! Migrates between two clusters, one of them in etcd's place.
+//! Tests migration between two clusters, one of which stands in for etcd.
 //!
-//! `scripts/interop/move.sh` has a real etcd, and faults.
+//! `scripts/interop/move.sh` tests against a real etcd and injects faults.
 
 use crate::deployment::{Deployment, failed, succeeded};
 

@@ -4,7 +4,7 @@ use crate::deployment::{Deployment, almadia_at, succeeded};
 use almadia_testbed::local::free_ports;
 use std::process::Command;
 
-/// Restarts these members at new ports. Their lists have the new addresses of all of them if `lists_all`, else only their own.
+/// Restarts members on new ports. Each is given all new addresses if `lists_all`, otherwise only its own.
 fn move_members(deployment: &mut Deployment, ordinals: &[usize], lists_all: bool) -> Vec<String> {
     deployment.cluster.kill(ordinals);
     let ports = free_ports(ordinals.len()).unwrap();

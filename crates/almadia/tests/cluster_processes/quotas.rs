@@ -10,7 +10,7 @@ fn run(deployment: &Deployment, line: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn quotas_limit_prefix_and_its_usage_is_visible() {
+async fn prefix_quota_is_enforced_and_usage_is_reported() {
     let mut deployment = Deployment::planned_with(1, &[STABLE_LEADER, "--initial-quota-preset=kubernetes"]);
     deployment.cluster.start_all().unwrap();
     deployment.all_serve().await;

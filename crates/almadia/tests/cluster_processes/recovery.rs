@@ -8,7 +8,7 @@ use almadia_testbed::writers::Writers;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-/// Returns the number of rounds that kill all members; ten times as many in the long form (`FULL=1 .ci/run`).
+/// Returns the number of kill rounds, which is ten times higher in a full run (`FULL=1 .ci/run`).
 fn rounds() -> usize {
     if std::env::var_os("ALMADIA_TEST_FULL").is_some() {
         500
@@ -17,10 +17,10 @@ fn rounds() -> usize {
     }
 }
 
-/// The longest round, from the start of its members or from their first leader.
+/// Maximum duration of a round, measured from member startup or from the first election.
 const ROUND_MS_MAX: u64 = 700;
 
-/// With fewer writes per round the kills would hit idle members.
+/// Minimum number of acknowledged writes per round, which ensures that members are killed under load.
 const ACKNOWLEDGED_PER_ROUND_MIN: usize = 10;
 
 /// The cluster's position, from its members' statuses.
@@ -59,7 +59,7 @@ impl Mark {
     }
 }
 
-/// Returns a random number that differs from run to run: a run with processes cannot be repeated anyway.
+/// Returns a random number. There is no fixed seed, because runs of real processes are not reproducible.
 fn rng(below: u64) -> u64 {
     RandomState::new().hash_one(0) % below
 }

@@ -14,7 +14,7 @@ const STOP_MAX: Duration = Duration::from_secs(8);
 /// The time limit of Kubernetes' probes.
 const PROBE_MAX: Duration = Duration::from_secs(4);
 
-/// Pods and their volumes.
+/// A simulated StatefulSet, with its pods and volumes.
 pub struct StatefulSet {
     /// The pods' processes.
     pub deployment: Deployment,
@@ -96,7 +96,7 @@ impl StatefulSet {
         self.deployment.cluster.wipe(ordinal).unwrap();
     }
 
-    /// Stops pods as Kubernetes deletes them: all get the signal at the same time, and must exit with success and in time.
+    /// Sends SIGTERM to the pods simultaneously, as Kubernetes does. Each must exit successfully before the timeout.
     async fn stop(&mut self, ordinals: &[usize]) -> Duration {
         let asked = Instant::now();
         let stopped = self.deployment.cluster.stop_well(ordinals, STOP_MAX).await;
@@ -113,7 +113,7 @@ impl StatefulSet {
         }
     }
 
-    /// Waits until the first ordinals are the members, all of them voters, and each of them reports that.
+    /// Waits until every member reports that the cluster consists of the first `size` ordinals, all as voters.
     pub async fn size_is(&self, size: usize) {
         let mut expected: Vec<String> = (0..size).map(|ordinal| format!("almadia-{ordinal}")).collect();
         expected.sort_unstable();
@@ -253,8 +253,8 @@ async fn member_with_lost_disk_is_replaced_automatically() {
     people_are_told(set, old).await;
 }
 
-/// `almadia status` reports bootstrap, replacement, rejection and joining: also from a new leader, and without one. `replaced` has
-/// lost its disk.
+/// Checks that `almadia status` reports bootstrap, replacement, rejection and join events, even after a leader change
+/// or without a leader. `replaced` is the ID of the member that lost its disk.
 async fn people_are_told(mut set: StatefulSet, replaced: u64) {
     set.start(3);
     let rests = "in progress: idle: no membership change is needed\n";
@@ -290,7 +290,7 @@ async fn people_are_told(mut set: StatefulSet, replaced: u64) {
     .await;
 }
 
-/// Waits until `almadia status` prints all of this.
+/// Waits until the output of `almadia status` contains all `lines`.
 async fn tells(urls: &[String], lines: &[&str]) -> String {
     let deadline = Instant::now() + PATIENCE;
     loop {

@@ -115,7 +115,7 @@ fn post(url: &str, path: &str) -> serde_json::Value {
     serde_json::from_str(&answer[from..=to]).unwrap()
 }
 
-/// Returns the whole response to a request, until the connection ends.
+/// Sends a raw request and reads the response until EOF.
 fn said(mut stream: impl Read + Write, request: &str) -> String {
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = String::new();

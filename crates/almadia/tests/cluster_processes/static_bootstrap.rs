@@ -5,7 +5,7 @@ use crate::membership::GrowingCluster;
 use crate::metrics::fetch_or_error;
 use std::time::Instant;
 
-/// Creates the members of one list and starts these.
+/// Configures a static cluster of `listed` members, and starts only those in `ordinals`.
 fn started(ordinals: &[usize], listed: usize) -> GrowingCluster {
     let mut deployment = Deployment::planned(listed);
     for ordinal in ordinals {
@@ -40,7 +40,7 @@ impl GrowingCluster {
     }
 }
 
-/// Installers start machines in turn and wait for each. The third member votes: it and one of the others are a majority.
+/// Installers start machines one at a time. The third member must become a voter that counts toward the quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_of_three_members_serve_and_third_joins() {
     let mut growing = started(&[1], 3);
@@ -66,7 +66,7 @@ async fn two_of_three_members_serve_and_third_joins() {
     growing.holds(0, &["with two", "with the third"]);
 }
 
-/// As with etcd, the third member becomes a voter, whichever of the others runs when it starts.
+/// As in etcd, the third member becomes a voter regardless of which other member is running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn third_member_joins_while_bootstrap_member_is_down() {
     let mut growing = started(&[0, 1], 3);

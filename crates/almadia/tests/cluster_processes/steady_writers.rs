@@ -1,4 +1,4 @@
-//! Writes without retries, on kept connections and on new ones.
+//! Writes without retries, over both persistent and new connections.
 //!
 //! It finds failures that a client with retries would hide.
 
@@ -83,7 +83,7 @@ impl SteadyWriters {
         }
     }
 
-    /// Stops the clients. Checks that no write failed, that there were some, and that kept connections never broke.
+    /// Stops the clients. Asserts that writes were made, none failed, and no persistent connection was dropped.
     pub async fn nothing_failed(self) -> u32 {
         self.stop.send_replace(true);
         for task in self.tasks {
@@ -115,7 +115,7 @@ async fn put(channel: &Channel, key: &str, writes: &AtomicU32) -> Result<(), Str
     Ok(())
 }
 
-/// Counts how often a channel connects: once, unless the connection breaks.
+/// A connector that counts connections, in order to detect reconnects.
 #[derive(Clone)]
 struct CountingConnector {
     dialer: Dialer,

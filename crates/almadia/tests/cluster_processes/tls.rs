@@ -68,7 +68,7 @@ impl CertificateDirectory {
         self.write(&format!("{name}.crt"), &made.certificate);
     }
 
-    /// Returns a client's flags with this certificate.
+    /// Returns the client TLS flags for the named certificate.
     pub fn client(&self, name: &str) -> TlsArguments {
         TlsArguments {
             cacert: Some(self.path("clients-believe.crt")),
@@ -170,7 +170,7 @@ impl TlsCluster {
     }
 }
 
-/// One write on a new connection.
+/// Sends a single put on a new connection.
 pub async fn put_once(
     urls: &[String],
     tls: &TlsArguments,
@@ -198,7 +198,7 @@ pub async fn put_once(
     done.map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// Returns the certificate that a member shows to a client with these files.
+/// Returns the server certificate that the member at `url` presents.
 async fn shown(url: &str, files: &TlsArguments) -> Result<CertificateInfo, String> {
     let files = ClientFiles {
         trust: Trust::File(files.cacert.clone().unwrap()),
@@ -216,7 +216,7 @@ async fn shown(url: &str, files: &TlsArguments) -> Result<CertificateInfo, Strin
     CertificateInfo::read(&chain[0])
 }
 
-/// Waits until every member shows the certificate in this file.
+/// Waits until every member presents the certificate at `path`.
 async fn shows(secured: &TlsCluster, files: &TlsArguments, path: &Path) {
     let wanted = read_chain(path).unwrap().remove(0);
     for url in &secured.urls {
@@ -232,7 +232,7 @@ async fn shows(secured: &TlsCluster, files: &TlsArguments, path: &Path) {
     }
 }
 
-/// Waits until every member rejects a client with these files, or accepts it again.
+/// Waits until every member accepts (if `wanted`) or rejects a client with these TLS files.
 async fn lets_in(secured: &TlsCluster, files: &TlsArguments, wanted: bool) {
     for url in &secured.urls {
         let deadline = Instant::now() + PATIENCE;
@@ -514,7 +514,7 @@ async fn cluster_starts_with_self_signed_certificates() {
     put_once(first, &believing, "k", PATIENCE).await.unwrap();
 }
 
-/// etcdctl works with --cacert --cert --key, where ALMADIA_ETCDCTL_BIN is set; so does `openssl s_client`, where it is installed.
+/// Runs etcdctl with `--cacert --cert --key` if `ALMADIA_ETCDCTL_BIN` is set, and `openssl s_client` if installed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcdctl_and_openssl_complete_handshake() {
     let office = CertificateDirectory::new();

@@ -49,7 +49,7 @@ fn root_password_blocks_anonymous_access_from_start() {
     succeeded(&run(&deployment, "get k --user=root:first"));
 }
 
-/// Stands in for the metrics port of a member that goes through these phases, one for each request.
+/// Starts a fake metrics endpoint that reports the next phase on each request.
 fn member_in(phases: &'static [Phase]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -129,7 +129,7 @@ fn root_password_variables_protect_new_store() {
 }
 
 #[tokio::test]
-async fn root_password_variable_reports_existing_open_store() {
+async fn root_password_variable_reports_existing_store_without_auth() {
     let mut deployment = Deployment::planned(1);
     deployment.cluster.start_all().unwrap();
     succeeded(&run(&deployment, "put k v"));

@@ -1,4 +1,4 @@
-//! Shows the history of keys and undoes changes, with and without an archive.
+//! Tests `almadia history` and `almadia undo`, with and without an archive.
 
 mod by_name;
 mod model;
@@ -84,7 +84,7 @@ impl UndoFixture {
     }
 }
 
-/// These fields of the summary.
+/// Extracts the given fields from the summary line.
 fn summary(lines: &[Value], fields: &[&str]) -> Value {
     fields
         .iter()
@@ -180,7 +180,7 @@ async fn undo_is_resumed_and_needs_permission_for_every_key() {
     assert!(has_events("root") && !has_events("ann"));
 }
 
-/// An earlier state that fits the quota must be reachable. A selection without keys is an error.
+/// An earlier state that fits the quota must be restorable. A selection that matches no keys is an error.
 #[tokio::test]
 async fn undo_frees_quota_before_restoring_keys() {
     let site = UndoFixture::start(&["--max-txn-ops=3"]).await;
@@ -210,7 +210,7 @@ impl Drop for Follower {
     }
 }
 
-/// This does not apply to excluded keys or to another cluster.
+/// The archive must not be used for excluded keys or for another cluster.
 #[tokio::test]
 async fn archive_serves_history_and_undo_after_compaction() {
     let site = UndoFixture::start(&[]).await;

@@ -114,8 +114,7 @@ PASS
     );
 }
 
-/// `--disruptive` against the suite's own members: they are killed, isolated, wiped, scaled and get a full disk, while clients
-/// write.
+/// The suite's local members are killed, isolated, wiped, scaled and run out of disk space under write load.
 #[test]
 fn disruptive_verify_loses_no_writes_on_local_cluster() {
     let place = tempfile::tempdir().unwrap();
@@ -201,8 +200,8 @@ async fn verify_skips_unconfigured_faults_and_repairs_injected_ones() {
     assert_eq!(name, format!("almadia-{ordinal}"));
 }
 
-/// `--disruptive` on an existing cluster: the operator's commands kill, wipe and scale, and in the end the cluster is healthy. The
-/// test plays the platform that these commands call.
+/// Operator commands kill, wipe and scale members of an existing cluster, which must end up healthy. The test simulates
+/// the platform that the commands call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disruptive_verify_uses_operator_commands() {
     let mut set = StatefulSet::of(3, 5).await;
@@ -239,7 +238,7 @@ async fn disruptive_verify_uses_operator_commands() {
     assert_eq!(done, ["kill", "start", "wipe", "scale", "scale"]);
 }
 
-/// Ctrl-C during an isolation: the members are healed before the suite ends.
+/// After Ctrl-C during a partition, the suite must reconnect the members before it exits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interrupted_verify_heals_partition() {
     use std::io::{BufRead, BufReader, Read};

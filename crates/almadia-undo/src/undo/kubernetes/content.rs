@@ -14,7 +14,7 @@ const DELETION_FINALIZERS: [&str; 3] = [
     "orphan",
     "customresourcecleanup.apiextensions.k8s.io",
 ];
-/// The fields that controllers change without a user's request, besides status and bookkeeping.
+/// Controller-managed fields, other than status and bookkeeping metadata.
 const CONTROLLER_FIELDS: [(&str, &str); 3] = [
     ("/metadata", "ownerReferences"),
     ("/metadata", "finalizers"),
@@ -54,7 +54,7 @@ pub(super) fn field(value: &[u8], pointer: &str) -> Value {
     field.unwrap_or_default()
 }
 
-/// Visits the text fields whose names end in `uid`, such as a Job's `controller-uid` labels, but not a user's data.
+/// Visits string fields whose names end in `uid`, such as a Job's `controller-uid` labels. Skips user data.
 fn visit_uids(value: &mut Value, path: &mut Vec<String>, visit: &mut impl FnMut(&[String], &mut Value)) {
     let children: Vec<(String, &mut Value)> = match value {
         _ if path[..] == ["data"] => return,
@@ -93,7 +93,7 @@ impl Editor {
         Ok(())
     }
 
-    /// Removes items from a list, and the list with its last item.
+    /// Removes matching items from a list, and removes the list if it becomes empty.
     pub fn remove_items(
         &mut self,
         [parent, list]: [&str; 2],
@@ -149,7 +149,7 @@ impl Editor {
     }
 }
 
-/// Whether a namespace has the finalizer without which its deletion would leave its objects in the store.
+/// Returns whether a namespace has the `kubernetes` finalizer, without which deleting it would orphan its objects.
 pub(super) fn is_finalized_by_controller(namespace: &[u8]) -> bool {
     field(namespace, "/spec/finalizers")
         .as_array()

@@ -1,8 +1,8 @@
-//! Finds the write with which a deletion or a change of one object began.
+//! Finds the write that started an object's deletion or change.
 
 use almadia_kube::OwnerReference;
 
-/// One change of an object's key.
+/// A single write to an object's key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ObjectWrite {
     pub revision: i64,
@@ -11,12 +11,12 @@ pub(super) struct ObjectWrite {
     pub phase: Phase,
     /// Whether the object was marked for deletion before this write.
     pub was_terminating: bool,
-    /// Whether it changes more than status and bookkeeping.
+    /// Whether the write changes anything other than status and bookkeeping metadata.
     pub is_change: bool,
     /// For a removal, the UID and owners of the removed object.
     pub uid: String,
     pub owners: Vec<OwnerReference>,
-    /// The archive's timeline of the write.
+    /// The archive timeline that contains the write.
     pub timeline: Option<u32>,
     /// The time and the author, for display.
     pub origin: String,
@@ -84,7 +84,7 @@ impl ObjectHistory {
         self.writes.chunk_by(is_same_object).rev()
     }
 
-    /// The start of the last deletion among the writes of one object, which an undo may have cancelled.
+    /// Returns the first write of this incarnation's last deletion, even if an undo cancelled it.
     fn deletion_start<'a>(&self, life: &'a [ObjectWrite]) -> Option<&'a ObjectWrite> {
         let is_encrypted = life.iter().any(|write| write.phase == Phase::Unreadable);
         let Some(account) = self.account.as_ref().filter(|_| is_encrypted) else {
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn parent_counts_as_cause_only_while_deleted() {
+    fn deletion_at_matches_only_while_object_is_deleted() {
         let history = history("CTtRCTA");
         let starts = (1..=7).map(|revision| history.deletion_at(revision).map_or(0, |write| write.revision));
         assert_eq!(Vec::from_iter(starts), [0, 2, 2, 2, 0, 6, 0]);

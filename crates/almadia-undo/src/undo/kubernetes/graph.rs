@@ -1,4 +1,4 @@
-//! Finds the dependents of an object, and the objects that it cannot exist without.
+//! Finds the dependents and required parents of an object.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,7 +8,7 @@ use super::inventory::Inventory;
 
 type Edges<'a> = HashMap<&'a Bytes, Vec<&'a Bytes>>;
 
-/// The relations between the objects of one state. A parent is an owner, a namespace or a CustomResourceDefinition.
+/// The ownership graph of an inventory. A parent is an owner, a namespace or a CustomResourceDefinition.
 #[derive(Default)]
 pub(super) struct OwnerGraph<'a> {
     owners: Edges<'a>,
@@ -17,7 +17,7 @@ pub(super) struct OwnerGraph<'a> {
 }
 
 impl<'a> OwnerGraph<'a> {
-    /// Leaves out references to objects that the state does not have.
+    /// Builds the graph, ignoring references to objects that are not in `state`.
     pub fn new(state: &'a Inventory) -> Self {
         let by_uid: HashMap<_, _> = state
             .iter()
@@ -41,7 +41,7 @@ impl<'a> OwnerGraph<'a> {
         graph
     }
 
-    /// The objects, and everything that their deletion can delete.
+    /// Returns `keys` and all their transitive dependents.
     pub fn with_dependents(&self, keys: impl IntoIterator<Item = Bytes>) -> BTreeSet<Bytes> {
         reach(&self.children, keys, |_| true)
     }

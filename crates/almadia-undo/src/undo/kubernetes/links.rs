@@ -1,8 +1,8 @@
-//! Gives restored owners new UIDs, and points their dependents at them.
+//! Assigns new UIDs to restored owners, and updates their dependents' owner references.
 //!
-//! The garbage collector remembers the UID of a deleted owner in its `absentOwnerCache`, and never asks for that owner
-//! again. It deletes a dependent with such a reference whenever it next looks at it, even if the owner is back. See
-//! `isDangling` in <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/garbagecollector/garbagecollector.go>.
+//! The garbage collector caches a deleted owner's UID in `absentOwnerCache` and never looks it up again, so it deletes
+//! any dependent that refers to that UID, even if the owner has been restored. See `isDangling` in
+//! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/garbagecollector/garbagecollector.go>.
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,18 +24,18 @@ const RENEWED_ADVICE: &str =
 const RETAINED_ADVICE: &str = "Some owners keep their UIDs, because encrypted objects, volumes or tokens may refer to \
     them. Restart kube-controller-manager, so that its garbage collector forgets that they were deleted.";
 
-/// The UIDs that the objects have after a plan.
+/// The UIDs that objects will have once the plan is applied.
 pub(super) struct Links<'a> {
     planner: &'a Planner,
     pub verdicts: Verdicts<'a>,
     /// The new UIDs by key.
     pub renewed: HashMap<&'a Bytes, String>,
-    /// The restored objects that may be in a relation that the garbage collector remembers as broken.
+    /// Restored objects that may be affected by a stale entry in the garbage collector's `absentOwnerCache`.
     pub retained: HashSet<&'a Bytes>,
 }
 
 impl<'a> Links<'a> {
-    /// Assigns UIDs that no plan at another `revision` has, and adds the writes for surviving dependents.
+    /// Assigns UIDs that are unique to this plan's `revision`, and adds writes to update surviving dependents.
     pub fn new(planner: &'a Planner, revision: i64) -> Result<Self, CommandError> {
         let mut links = Self {
             planner,
@@ -89,7 +89,7 @@ impl<'a> Links<'a> {
         Ok(links)
     }
 
-    /// The version to write of an object that has an outdated reference to a restored owner, or has lost it.
+    /// Returns the version to write if the object's reference to a restored owner is stale or was removed.
     fn survivor(&self, current: &'a Entry) -> Result<Option<&'a Entry>, CommandError> {
         let (planner, key) = (self.planner, &current.key);
         let is_written = matches!(self.verdicts.get(key), Some(Verdict::Write(..)));
@@ -130,7 +130,7 @@ impl<'a> Links<'a> {
         Ok(current.owners().iter().any(is_outdated).then_some(current))
     }
 
-    /// The UID of an object after the plan. That of an existing object never changes.
+    /// Returns the object's UID once the plan is applied. Existing objects always keep their UIDs.
     fn uid_of(&self, key: &Bytes) -> Option<&str> {
         let outcome = self.planner.outcome(&self.verdicts, key)?;
         let existing = self.planner.current.get(key).and_then(Entry::uid);
@@ -240,7 +240,7 @@ impl<'a> Links<'a> {
     }
 }
 
-/// A UUID in the format of version 4, derived from the old one.
+/// Derives a new UID from the old one, formatted as a version 4 UUID.
 fn new_uid(entry: &Entry, revision: i64) -> String {
     let hash = digest(
         &SHA256,

@@ -1,7 +1,7 @@
 //! Undoes changes to Kubernetes objects, whether they are selected by name or by key.
 //!
-//! `undo_point` finds the point, `graph` the objects, `planner` what to write, `links` the UIDs, and `order` the sequence.
-//! `settle` writes and watches. Memory grows with the number of objects, but not with their values.
+//! `undo_point` finds the target revision, `graph` selects objects, `planner` chooses actions, `links` assigns UIDs,
+//! `order` sorts the writes and `settle` applies them. Memory use depends on the object count, not on value sizes.
 
 mod content;
 mod deletion;
@@ -38,11 +38,11 @@ use inventory::{Entry, Inventory, Scope};
 use planner::{Planner, Purpose};
 use round::Round;
 
-/// Printed with every plan for a namespace.
+/// A note on what is not restored, printed with every namespace plan.
 pub(super) const LIMITS: &str = "Only the objects come back. Volumes and load balancers that were really deleted are gone, a \
     Service IP or node port that was given to another Service now conflicts with it, and containers start anew.";
 
-/// An object that the user has named.
+/// An object that the user selected by name.
 #[derive(Clone, Debug)]
 pub(super) struct NamedObject {
     pub key: Bytes,
@@ -68,12 +68,12 @@ pub(super) struct ObjectPlan {
     round: Round,
 }
 
-/// All keys of the API server.
+/// Returns the range that contains all of the API server's keys.
 pub(super) fn registry(layout: &Layout) -> KeyRange {
     prefix_range(layout.prefix().as_bytes())
 }
 
-/// Whether the rules for Kubernetes objects apply to the pair. Events follow the rules for leases.
+/// Returns whether to treat the pair as a Kubernetes object. Events are treated as ordinary leased keys.
 pub(super) fn is_object(layout: &Layout, pair: &KeyValue) -> bool {
     pair.lease == 0
         && layout
@@ -91,7 +91,7 @@ impl UndoTarget {
         }
     }
 
-    /// Whether an existing object gets its earlier content without `--overwrite`.
+    /// Returns whether an existing object is reverted even without `--overwrite`.
     fn reverts(&self, earlier: &Entry, current: &Entry) -> bool {
         let may_be_marked = current.is_encrypted() && current.create_revision == earlier.create_revision;
         match self {
@@ -152,7 +152,7 @@ impl ObjectPlan {
         })
     }
 
-    /// The steps from the current state.
+    /// Returns the steps planned from the current state.
     pub fn steps(&mut self) -> &mut Spool<Step> {
         &mut self.round.steps
     }
@@ -199,7 +199,7 @@ async fn load_live(
     Ok((Inventory::load(&live, point, scope).await?, point.revision))
 }
 
-/// Advances the state at `revision` to the present. Returns the keys that may have changed.
+/// Applies the changes made since `revision` to the inventory. Returns the keys that may have changed.
 async fn catch_up(
     cluster: &Cluster,
     state: &mut Inventory,

@@ -19,16 +19,16 @@ pub(super) struct Placement {
     rank: (u32, u32),
 }
 
-/// Namespaces and definitions, with their owners. Stage 0 has the steps that free space.
+/// The stage for namespaces, CRDs and their owners. Stage 0 is reserved for steps that free space.
 const CONTAINER_STAGE: u32 = 1;
-/// Policies, accounts, configuration and volume claims: everything that pods need.
+/// The stage for pod prerequisites: policies, service accounts, configuration and volume claims.
 const CONFIGURATION_STAGE: u32 = 2;
 const SERVICE_STAGE: u32 = 3;
 const CUSTOM_STAGE: u32 = 4;
 const WORKLOAD_STAGE: u32 = 5;
-/// The first stage of objects that are further away from their top-level owner.
+/// The first stage for indirect dependents of a top-level owner.
 const DEPENDENT_STAGE: u32 = 6;
-/// Ends the search in a cycle of owners. Deeper objects share the last transaction.
+/// Maximum ownership depth, which guards against cycles. Deeper objects share the last transaction.
 const DEPTH_MAX: u32 = 16;
 
 /// Computes each object's position in the plan.

@@ -1,6 +1,6 @@
 //! Decides what an undo does with each Kubernetes object.
 //!
-//! Controllers keep writing during an undo, so the plan is made again from the current state until it is empty.
+//! Controllers keep writing during an undo, so the plan is recomputed from the current state until it is empty.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -21,7 +21,7 @@ const OVERWRITE_ADVICE: &str =
     "Existing objects that differ are kept; --overwrite gives them their earlier content.";
 const ENCRYPTED_ADVICE: &str =
     "The owners of encrypted objects are unknown; 'almadia kube undo KIND/NAME' restores such an object.";
-/// The fields that bind an object to something outside it. The API server never lets them change.
+/// Immutable fields that bind an object to another resource.
 const BINDINGS: [(&str, &str); 3] = [
     ("persistentvolumeclaims", "volumeName"),
     ("services/specs", "clusterIP"),
@@ -35,11 +35,11 @@ pub(super) enum Purpose {
     /// Cancels a deletion that is in progress.
     Cancel,
     Revert,
-    /// Points a surviving dependent at its restored owner.
+    /// Updates a surviving dependent's reference to its restored owner.
     Relink,
 }
 
-/// The decision about one object.
+/// The planner's decision for one object.
 pub(super) enum Verdict<'a> {
     /// This version is written, once its references are adjusted.
     Write(Purpose, &'a Entry),
@@ -53,23 +53,23 @@ pub(super) type Verdicts<'a> = BTreeMap<&'a Bytes, Verdict<'a>>;
 pub(super) struct Planner {
     pub goal: UndoTarget,
     pub rules: Rules,
-    /// The objects at the point, when the plan was first made, and now.
+    /// The objects at the target revision, at planning time, and now.
     pub earlier: Inventory,
     pub planned: Inventory,
     pub current: Inventory,
     pub selected: BTreeSet<Bytes>,
-    /// The objects whose loss belongs to a deletion from before the plan. Any other loss is a conflict.
+    /// Objects affected by a deletion that began before planning. Deleting any other object is a conflict.
     pub doomed: BTreeSet<Bytes>,
-    /// The key of every UID that the undo has seen or assigned.
+    /// Maps every observed or assigned UID to its object's key.
     pub keys_by_uid: HashMap<String, Bytes>,
-    /// The objects that this run has brought back, with the last purpose and revision.
+    /// The objects that this run has restored, with the purpose and revision of their last write.
     pub written: HashMap<Bytes, (Purpose, i64)>,
     /// The objects that must not be written, each with a step that gives the reason.
     pub barred: HashMap<Bytes, Step>,
 }
 
 impl Planner {
-    /// Selects the objects. The current state starts as the planned one.
+    /// Creates a planner and selects the objects to undo. The current state is initialized from `planned`.
     pub fn new(goal: UndoTarget, rules: Rules, earlier: Inventory, planned: Inventory) -> Self {
         let graph = OwnerGraph::new(&earlier);
         let selected = match &goal {
@@ -130,7 +130,7 @@ impl Planner {
         }
     }
 
-    /// Whether skipping the object is a failure: the user has named it, or it is lost again.
+    /// Returns whether skipping the object is a failure, because the user named it or this run already restored it.
     pub fn is_essential(&self, key: &Bytes) -> bool {
         let is_regenerated =
             self.selected.len() > 1 && self.earlier.get(key).is_some_and(|entry| entry.is_regenerated);
@@ -240,7 +240,7 @@ impl Planner {
         })))
     }
 
-    /// Whether the content differs from that which the plan was made for. A new status is no conflict.
+    /// Returns whether the object has changed since planning, ignoring status updates.
     fn has_changed(&self, current: &Entry) -> Result<bool, CommandError> {
         match self
             .planned
@@ -252,7 +252,7 @@ impl Planner {
         }
     }
 
-    /// The step for an object that is neither written nor deleted.
+    /// Returns the step to report if the object is protected from writes and deletion.
     fn protection(&self, entry: &Entry) -> Option<Step> {
         let skip = |reason| Step::new(&entry.key, Action::Skip, reason);
         match &*entry.resource {
@@ -264,7 +264,7 @@ impl Planner {
         }
     }
 
-    /// The step for an earlier version that is never written.
+    /// Returns the step to report if the earlier version must not be restored.
     fn obstacle(&self, earlier: &Entry) -> Option<Step> {
         let is_named = self.goal.named_key() == Some(&earlier.key);
         let reason = match &earlier.metadata {
@@ -278,7 +278,7 @@ impl Planner {
         Some(Step::new(&earlier.key, Action::Skip, reason))
     }
 
-    /// Skips the writes that lack their namespace, a definition that can read them, or an owner that was skipped.
+    /// Skips objects whose namespace is missing, whose CRD is missing or incompatible, or whose owner was skipped.
     fn unsupported<'a>(&'a self, verdicts: &Verdicts<'a>) -> Result<Verdicts<'a>, CommandError> {
         let (mut skipped, mut definitions) = (Verdicts::new(), HashMap::new());
         for (key, verdict) in verdicts {
@@ -319,7 +319,7 @@ impl Planner {
         Ok(skipped)
     }
 
-    /// Lists the missing objects that may have gone with the named one, but whose owners cannot be read.
+    /// Lists missing objects with unreadable owner references, which may be dependents of the named object.
     fn possible_dependents(&self) -> impl Iterator<Item = (&Bytes, Verdict<'_>)> {
         let has_dependents = matches!(&self.goal, UndoTarget::Named(named) if named.has_dependents);
         let is_missing = |key| !self.selected.contains(key) && self.current.get(key).is_none();

@@ -20,10 +20,10 @@ use crate::undo::apply::is_denied;
 use crate::undo::shell_word;
 use crate::undo::step::{Action, Step};
 
-/// The format of an object that is not encrypted, as an EncryptionConfiguration names it.
+/// The EncryptionConfiguration provider name for unencrypted objects.
 const PLAIN: &str = "identity";
 
-/// The steps for the selected objects whose format may be retired, unless it is among `assumed`.
+/// Returns steps for selected objects whose storage format may no longer be supported and is not in `assumed`.
 pub(super) async fn retired(
     cluster: &Cluster,
     planner: &Planner,
@@ -102,10 +102,10 @@ async fn is_used(
     Ok(is_used)
 }
 
-/// The versions that a CustomResourceDefinition can read, compared with those stored under another revision of it.
+/// The API versions that a CRD supports, checked against the `storedVersions` of another revision of that CRD.
 pub(super) struct Definition {
     kind: Kind,
-    /// A version in which objects may be stored, and which this definition lacks.
+    /// A stored API version that this definition does not support, if any.
     pub missing_version: Option<String>,
 }
 

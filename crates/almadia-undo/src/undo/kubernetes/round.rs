@@ -1,4 +1,4 @@
-//! Turns the decisions about the current state into ordered steps.
+//! Converts the planner's decisions into ordered steps.
 
 use std::collections::HashMap;
 
@@ -16,10 +16,10 @@ use crate::undo::step::{Action, Step};
 /// Delay for API servers to start serving a restored definition. Until then, the garbage collector treats its objects
 /// as deleted.
 const DEFINITION_PAUSE_MS: u64 = 2000;
-/// Lets the garbage collector see an owner with an old UID before its dependents, so that it does not check the owner.
+/// Delay for the garbage collector to observe an owner with a reused UID first, so that it skips the owner check.
 const RETAINED_PAUSE_MS: u64 = 1000;
 
-/// One attempt to reach the earlier state.
+/// The steps of one attempt to restore the earlier state.
 pub(super) struct Round {
     pub steps: Spool<Step>,
     pub has_writes: bool,
@@ -29,7 +29,7 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Plans from the current state, which is that of `revision`.
+    /// Plans a round from the planner's current state, which was read at `revision`.
     pub fn plan(planner: &mut Planner, revision: i64) -> Result<Self, CommandError> {
         let uids = planner
             .current

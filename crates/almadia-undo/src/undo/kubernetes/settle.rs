@@ -14,12 +14,12 @@ use crate::undo::apply;
 use crate::undo::report::Reporter;
 use crate::undo::step::{Action, Step};
 
-/// The result has settled when no object was removed for this long.
+/// Time without deletions after which the restored objects are considered stable.
 const QUIET: Duration = Duration::from_secs(5);
 /// The longer quiet period used while a controller may still be processing the deletion.
 const EXPOSED_QUIET: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// If removals continue for this long, the next round begins anyway.
+/// Maximum time to wait for deletions to stop before starting the next round.
 const REMOVALS_WAIT_MAX: Duration = Duration::from_secs(120);
 /// Maximum number of writes per object before it is reported as failed.
 const OBJECT_WRITES_MAX: u32 = 5;
@@ -30,7 +30,7 @@ const ROUNDS_MAX: usize = 30;
 type ReportedActions = HashMap<Bytes, (Action, u32)>;
 
 impl ObjectPlan {
-    /// Writes until the objects have stayed for `settle`, and reports each of them.
+    /// Applies rounds until no object has been deleted for the `settle` period, and reports each object.
     pub async fn apply(
         &mut self,
         cluster: &Cluster,
@@ -118,8 +118,8 @@ impl ObjectPlan {
         Ok(is_complete)
     }
 
-    /// Returns true after `quiet` without a loss. After a loss, returns false as soon as the removals pause, because
-    /// an immediate write would be removed too.
+    /// Returns true if no object is deleted for `quiet`. Otherwise returns false once the deletions pause, because an
+    /// object restored any sooner would be deleted again.
     async fn watch(&mut self, cluster: &Cluster, quiet: Duration) -> Result<bool, CommandError> {
         if !quiet.is_zero() {
             tell_line(&format!("almadia: watching for {quiet:?} that the objects stay"));

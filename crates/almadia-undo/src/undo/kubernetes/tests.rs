@@ -1,4 +1,4 @@
-//! Plans undos of small sets of objects, without a cluster.
+//! Tests undo planning on small sets of objects, without a cluster.
 
 use almadia_kube::DEFINITIONS;
 use serde_json::{Value, json};
@@ -24,8 +24,8 @@ fn name(key: &[u8]) -> &str {
     str::from_utf8(key).unwrap().rsplit('/').next().unwrap()
 }
 
-/// `PATH WORD…`, where the name is also the UID. A word is an owner, `!` for a deletion mark, `?` for encryption, or
-/// `FIELD.FIELD=JSON`.
+/// Builds an object from `PATH WORD…`, using its name as its UID. Each word is an owner, `!` (terminating), `?`
+/// (encrypted) or `FIELD.FIELD=JSON`.
 fn pair(line: &str) -> KeyValue {
     let mut words = line.split(' ');
     let key = key(words.next().unwrap());
@@ -68,7 +68,7 @@ fn definition(version: &str) -> String {
     )
 }
 
-/// An undo of the object `root`, or of all keys if that is empty.
+/// Creates a planner for the object `root`, or for all keys if `root` is empty.
 fn undo(root: &str, earlier: &[&str], current: &[&str]) -> Planner {
     let layout = Layout::new("/registry");
     let scope = Scope {
@@ -111,7 +111,7 @@ impl Planner {
         steps
     }
 
-    /// `ACTION NAME` for each step of a round, after which nothing may be left to write.
+    /// Runs a round and returns `ACTION NAME` for each step. Asserts that no writes remain.
     fn actions(&mut self, revision: i64) -> String {
         let steps = self.run(revision);
         assert!(!Round::plan(self, revision + 1).unwrap().has_writes, "{steps:?}");

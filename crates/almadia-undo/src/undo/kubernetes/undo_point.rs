@@ -1,4 +1,4 @@
-//! Finds the moment before the deletion or the last change of a named object began.
+//! Finds the revision just before a named object's deletion or last change.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -25,7 +25,7 @@ use crate::undo::single;
 /// Maximum number of changes tracked per key. At the limit, the older half is dropped.
 const WRITES_MAX: usize = 100_000;
 
-/// The point to go back to.
+/// The point in the history to restore.
 pub(in crate::undo) struct UndoPoint {
     pub revision: i64,
     pub timeline: Option<u32>,
@@ -34,10 +34,10 @@ pub(in crate::undo) struct UndoPoint {
     pub notes: Vec<String>,
 }
 
-/// The history lacks the latest event. Contains the current object, if there is one.
+/// Indicates that the object's latest event is not in the history. Contains the current object, if any.
 struct NotFound(Option<KeyValue>);
 
-/// A search in the history up to the cluster's `revision`.
+/// Searches the history up to `revision` for an undo point.
 pub(in crate::undo) struct Search<'a> {
     pub source: &'a Source<'a>,
     pub cluster: &'a Cluster,
@@ -46,14 +46,14 @@ pub(in crate::undo) struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Fails if the history lacks the latest event, because an earlier one would bring outdated objects back.
+    /// Finds the undo point. Fails if the latest event is missing, since an older one would restore stale objects.
     pub async fn find(&self, named: &NamedObject) -> Result<UndoPoint, CommandError> {
         self.try_find(named)
             .await?
             .map_err(|NotFound(current)| self.not_found(named, current.as_ref()))
     }
 
-    /// The moment before the object's deletion, if that is its latest event in the history.
+    /// Returns the point just before the object's deletion, if the deletion is its latest event.
     pub async fn find_deletion(&self, named: &NamedObject) -> Result<Option<UndoPoint>, CommandError> {
         Ok(self
             .try_find(named)
@@ -108,7 +108,7 @@ impl Search<'_> {
         }))
     }
 
-    /// The earliest deletion among the object and the parents that were deleted or terminating when it was deleted.
+    /// Finds the root of a cascading deletion: the earliest among the object and its deleted or terminating parents.
     async fn cause(&self, key: &Bytes, start: &ObjectWrite) -> Result<(Bytes, ObjectWrite), CommandError> {
         let mut earliest = (key.clone(), start.clone());
         let (mut pending, mut seen) = (vec![earliest.clone()], BTreeSet::from([key.clone()]));
@@ -148,7 +148,7 @@ impl Search<'_> {
         Ok(earliest)
     }
 
-    /// The keys at which the owner may be. A reference has the kind, whereas the key of a custom resource has the plural.
+    /// Returns candidate keys for an owner. References contain the kind, but custom resource keys use the plural name.
     async fn owner_keys(
         &self,
         owner: &OwnerReference,
@@ -238,7 +238,7 @@ impl Search<'_> {
         Ok(writes)
     }
 
-    /// Reads the archive, if there is one, and then what the cluster has written since its end.
+    /// Scans the archive, if any, followed by the cluster's newer history.
     async fn scan(&self, mut query: Query, mut visit: impl FnMut(Item<'_>)) -> Result<(), CommandError> {
         let mut visit = |item: Item<'_>| {
             visit(item);

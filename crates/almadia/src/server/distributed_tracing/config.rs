@@ -20,7 +20,7 @@ pub(in crate::server) struct TracingConfig {
     pub(super) endpoint: String,
     pub(super) service_name: String,
     pub(super) instance_id: Option<String>,
-    /// Applies to requests that carry no trace context.
+    /// The sampling rate for requests without a trace context.
     pub(super) samples_per_million: u32,
 }
 

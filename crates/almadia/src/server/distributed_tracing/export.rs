@@ -15,10 +15,10 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The time for one export, with connecting and the library's retries. After it, the batch is dropped.
+/// Timeout for one export, including connecting and retries. The batch is dropped when it expires.
 pub(super) const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pause after a failed export, so that a collector that rejects everything causes no busy loop.
+/// Backoff after a failed export, which prevents a busy loop if the collector rejects every batch.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Creates an exporter, which connects at its first export.
@@ -39,7 +39,7 @@ pub(super) fn connect(config: &TracingConfig) -> Result<opentelemetry_otlp::Span
     Ok(exporter)
 }
 
-/// Exports batches until `stop` completes, and then the rest of the queue, up to the first failure.
+/// Exports batches until `stop` completes, then drains the queue unless an export fails.
 pub(super) async fn run<E: SpanExporter>(
     mut batches: SpanBatches,
     connect: impl Fn() -> Result<E, String>,
@@ -115,7 +115,7 @@ impl<C: Fn() -> Result<E, String>, E: SpanExporter> Collector<'_, C, E> {
         sent.is_ok()
     }
 
-    /// Keeps the connection only after a success: TCP takes minutes to notice that a collector's host has vanished.
+    /// Sends the spans. Drops the connection on failure, because TCP takes minutes to detect a dead host.
     async fn send(&mut self, spans: Vec<SpanData>) -> Result<(), String> {
         let exporter = self.exporter.take().map_or_else(&self.connect, Ok)?;
         timeout(EXPORT_TIMEOUT, exporter.export(spans))

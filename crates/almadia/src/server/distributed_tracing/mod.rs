@@ -1,7 +1,7 @@
 //! Exports the spans of sampled requests to an OpenTelemetry collector.
 //!
-//! A request only samples itself and puts its spans into a bounded queue. A separate thread converts and sends them,
-//! so no request waits for the collector.
+//! The request path only makes the sampling decision and pushes spans to a bounded queue. A separate thread converts
+//! and sends them, so requests never wait for the collector.
 
 mod config;
 mod export;
@@ -19,10 +19,10 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// A stopping member waits this long for the export of its last spans, and then abandons them.
+/// Timeout for exporting the remaining spans at shutdown, after which they are dropped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Distributed tracing, enabled or not.
+/// Owns the tracer and the export thread, if tracing is enabled.
 #[derive(Default)]
 pub(super) struct DistributedTracing {
     /// `None` if tracing is disabled.
@@ -32,14 +32,14 @@ pub(super) struct DistributedTracing {
 }
 
 struct ExportThread {
-    /// Dropped to request the stop.
+    /// Dropped to signal the thread to stop.
     stop: oneshot::Sender<()>,
     /// Disconnected when the thread has finished.
     finished: mpsc::Receiver<()>,
 }
 
 impl DistributedTracing {
-    /// Starts the export if it is configured. A member that cannot start it serves without it.
+    /// Starts the exporter if configured. On failure, the member runs without tracing.
     pub(super) fn start(config: Option<TracingConfig>) -> Self {
         let started = config.map(Self::spawn).transpose().unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to start the span exporter; distributed tracing is disabled");

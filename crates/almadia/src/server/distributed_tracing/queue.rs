@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 
-/// Requests whose spans wait for the export. When the queue is full, the spans of further requests are dropped.
+/// Queue capacity, in requests. When the queue is full, the spans of new requests are dropped.
 pub(super) const QUEUED_REQUESTS_MAX: usize = 2048;
 
-/// Requests in one export. With the longest keys and trace states, it stays below a collector's default limit of 4 MiB.
+/// Maximum number of requests per export. Even a worst-case batch stays below a collector's default 4 MiB limit.
 pub(super) const BATCH_REQUESTS_MAX: usize = 256;
 
 /// A batch that is not full is exported after this time.
@@ -45,7 +45,7 @@ impl Source for TracingMetrics {
     }
 }
 
-/// The end of the queue that requests use.
+/// The sending half of the span queue, used by requests.
 #[derive(Clone, Debug)]
 pub(super) struct SpanQueue {
     tx: mpsc::Sender<SampledRequest>,
@@ -53,7 +53,7 @@ pub(super) struct SpanQueue {
     metrics: Arc<TracingMetrics>,
 }
 
-/// The end of the queue that the exporter uses.
+/// The receiving half of the span queue, used by the exporter.
 pub(super) struct SpanBatches {
     rx: mpsc::Receiver<SampledRequest>,
     batch_full: Arc<Notify>,

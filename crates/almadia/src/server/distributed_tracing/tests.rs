@@ -23,7 +23,7 @@ const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER_ID: &str = "00f067aa0ba902b7";
 const ENABLE: &str = "--enable-distributed-tracing";
 
-/// Returns the configuration and the warnings of a member that starts.
+/// Loads the settings, and returns the tracing configuration and the startup warnings.
 #[track_caller]
 fn load(line: &str, environment: &[(&str, &str)], file: &str) -> (Option<TracingConfig>, Vec<String>) {
     let values = gather(line, environment, file.as_bytes()).expect(line);
@@ -51,7 +51,7 @@ fn defaults_match_etcd() {
 }
 
 #[test]
-fn flags_variables_and_file_agree_in_both_spellings() {
+fn tracing_settings_accept_both_names_from_every_source() {
     let expected = (Some(config("http://otel:1", "kv", Some("a"), 100)), vec![]);
     for prefix in ["", "experimental-"] {
         let settings = [
@@ -134,7 +134,7 @@ fn traceparent(flags: &str) -> String {
     format!("00-{TRACE_ID}-{CALLER_ID}-{flags}")
 }
 
-/// Submits a call with one child.
+/// Submits a request span with one child span.
 fn submit(tracer: &dyn Tracer, metadata: &HeaderMap) {
     let now = SystemTime::now();
     let (mut call, mut put) = (
@@ -258,7 +258,7 @@ impl Pipeline {
         (0..request_count).for_each(|_| submit(&self.tracer, &HeaderMap::new()));
     }
 
-    /// Requests that were exported, found the queue full, and failed.
+    /// Returns the numbers of requests exported, dropped on a full queue, and dropped by a failed export.
     fn counts(&self) -> [usize; 3] {
         let metrics = &self.metrics;
         [&metrics.exported, &metrics.queue_full, &metrics.export_failed].map(|spans| spans.get() as usize / 2)

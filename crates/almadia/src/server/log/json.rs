@@ -1,6 +1,6 @@
 //! Formats messages as etcd's logger does: one JSON object per line.
 //!
-//! The fields are next to `level`, `ts`, `caller` and `msg`.
+//! Event fields are at the top level, alongside `level`, `ts`, `caller` and `msg`.
 
 use std::fmt::{self, Debug, Write};
 use tracing::field::{Field, Visit};
@@ -10,7 +10,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Keys of every line; a field with one of these names gets a `_` at its end.
+/// Reserved keys. An event field with one of these names gets a `_` suffix.
 const KEYS: [&str; 4] = ["level", "ts", "caller", "msg"];
 
 /// The JSON log formatter.
@@ -66,7 +66,7 @@ fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// The message, and its other fields in written form.
+/// An event's message and its other serialized fields.
 #[derive(Default)]
 struct Fields {
     message: String,

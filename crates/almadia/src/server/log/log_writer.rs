@@ -1,7 +1,7 @@
-//! Writes log messages in separate threads: a blocked output never stops the member.
+//! Writes log messages on background threads, so that a blocked output cannot stall the member.
 //!
-//! A message is dropped and counted when it cannot be written, or when too many wait. Nothing here returns an error. Only errors
-//! make their caller wait, and at most [`PATIENCE`].
+//! A message is dropped and counted if its write fails or the queue is full, so logging never fails. Only error-level
+//! messages block the caller, for at most [`PATIENCE`].
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// At most this many bytes wait for one output; further messages are dropped.
+/// Maximum number of bytes queued per output. Further messages are dropped.
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The caller that logs an error waits this long for its output, because the process often ends right after an error. If the output
-/// does not accept the message in that time, no caller waits again until it accepts one.
+/// Timeout for flushing an error-level message, which often directly precedes process exit. After a timeout, callers
+/// stop waiting until the output makes progress.
 const PATIENCE: Duration = Duration::from_millis(50);
 
 /// Retry interval when a non-blocking output is full.
@@ -32,7 +32,7 @@ pub struct LogWriter(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     queue: Mutex<Queue>,
-    /// Signals that messages arrived, or that one is finished.
+    /// Notified when a message is queued, written or dropped.
     changed: Condvar,
     lost: AtomicU64,
 }
@@ -84,7 +84,7 @@ impl LogWriter {
         }
     }
 
-    /// Waits until all queued messages are finished, or until the time limit.
+    /// Waits until all queued messages are written or dropped, or the timeout expires.
     pub fn flush(&self, patience: Duration) {
         let queue = self.0.queue();
         let upto = queue.put;
@@ -107,7 +107,7 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs in the output's thread, until the process ends.
+    /// Runs the writer thread's main loop until the process exits.
     fn write_all(&self, name: &str, mut sink: impl Write) {
         let (mut told, mut is_torn) = (0, false);
         loop {
@@ -146,7 +146,7 @@ impl Shared {
         message
     }
 
-    /// Counts one message as written or dropped; returns whether it was the last one.
+    /// Counts one message as written or dropped, and returns whether the queue is empty.
     fn done(&self) -> bool {
         let mut queue = self.queue();
         queue.done += 1;
@@ -158,7 +158,7 @@ impl Shared {
     }
 }
 
-/// Writes as much as possible; returns how much, and whether that was all.
+/// Returns the number of bytes written, and whether the whole message was written.
 fn write(sink: &mut impl Write, message: &[u8]) -> (usize, bool) {
     let mut written = 0;
     while written < message.len() {
@@ -174,7 +174,7 @@ fn write(sink: &mut impl Write, message: &[u8]) -> (usize, bool) {
     (written, sink.flush().is_ok())
 }
 
-/// A file for appending, created again after it was removed or moved away.
+/// An append-only log file that is recreated if it is deleted or renamed.
 pub struct LogFile {
     path: PathBuf,
     file: File,

@@ -45,7 +45,7 @@ const fn refused(name: &'static str, reason: &'static str) -> Setting {
     }
 }
 
-/// In the order of etcd's own help.
+/// The unsupported settings, in the order of `etcd --help`.
 pub const SETTINGS: &[Setting] = &[
     // Member.
     ignored("snapshot-count", "the Raft log is purged after each checkpoint"),

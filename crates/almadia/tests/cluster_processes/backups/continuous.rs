@@ -1,6 +1,6 @@
 //! Archives a member with `backup follow`, and restores points of the archive.
 //!
-//! `scripts/interop/archive.sh` has the faults, with a real S3 store.
+//! `scripts/interop/archive.sh` tests failures against a real S3 store.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -180,7 +180,7 @@ async fn an_unrelated_cluster_is_refused(location: &str) {
     assert!(line.contains("the archive of another cluster"), "{line}");
 }
 
-/// The archive of the original cluster could also be that of a copy, so an undo uses it only on request.
+/// Checks that an undo requires an explicit timeline, because the original's archive could equally be a clone's.
 fn undo_needs_the_timeline(heir: &Deployment, location: &str, identity: &Path) {
     let undo = format!(
         "undo /app/b --to-revision 4 --from {location} --identity {}",
@@ -191,7 +191,7 @@ fn undo_needs_the_timeline(heir: &Deployment, location: &str, identity: &Path) {
     assert!(run(heir, &format!("{undo} --timeline 1")).contains("nothing to write"));
 }
 
-/// Without a compaction, neither a full journal nor a change of settings may leave a gap.
+/// Unless the history is compacted, neither a journal overflow nor a settings change may leave a gap in the archive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_catches_up_after_dropped_lease_events() {
     let cluster = started(Deployment::planned_with(1, &[STABLE_LEADER])).await;

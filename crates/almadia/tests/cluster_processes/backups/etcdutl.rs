@@ -17,7 +17,7 @@ fn run(directory: &Path, line: &str) -> Output {
     command.env("TMPDIR", directory.join("absent")).output().unwrap()
 }
 
-/// A member with two keys at revision 4, and its snapshots `almadia.db` and `etcd.db` in its deployment's directory.
+/// Starts a member with two keys at revision 4, and saves the snapshots `almadia.db` and `etcd.db`.
 async fn with_snapshots() -> Deployment {
     let mut deployment = Deployment::planned(1);
     deployment.cluster.start_all().unwrap();

@@ -24,7 +24,7 @@ fn measure(member: &FakeMember, words: &[&str]) -> (String, i32) {
 }
 
 #[test]
-fn writes_are_counted_and_none_fails() {
+fn bench_counts_writes_without_failures() {
     let member = FakeMember::start();
     let words = [
         "bench",
@@ -235,7 +235,7 @@ impl Drop for Etcd {
 }
 
 impl Etcd {
-    /// Starts etcd and waits until it serves. `None`, and a message, where etcd is not installed.
+    /// Starts etcd and waits until it is ready. Reports a skipped test and returns `None` if it is not installed.
     fn start(test: &str) -> Option<Self> {
         let Ok(program) = std::env::var("ALMADIA_ETCD_BIN") else {
             skipped(test, "ALMADIA_ETCD_BIN does not name an etcd program");

@@ -1,6 +1,6 @@
 //! Runs `almadia backup` against S3 stores that differ from AWS's defaults.
 //!
-//! `scripts/interop/backup.sh` has a real store.
+//! `scripts/interop/backup.sh` tests against a real S3 store.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use almadia_test_server::FakeMember;
 
 const SNAPSHOT: &[u8] = b"a snapshot";
 
-/// Runs `backup create`; returns all that it printed, as an error if it failed.
+/// Runs `backup create` and returns its combined output, as `Err` if the command failed.
 fn create(store: &FakeS3, arguments: &str, variables: &[(&str, &str)]) -> Result<String, String> {
     let member = FakeMember::start();
     member.set_snapshot(SNAPSHOT, Some(SNAPSHOT));

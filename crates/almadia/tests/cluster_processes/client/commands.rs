@@ -1,4 +1,4 @@
-//! Runs the client commands as a user does, against fake members.
+//! Tests the client commands end to end against fake members.
 
 use crate::client::process::{almadia, outcome, unused_address};
 use almadia_test_server::{FakeBehavior, FakeMember};

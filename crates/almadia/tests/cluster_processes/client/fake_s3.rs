@@ -1,6 +1,6 @@
 //! Fakes an S3 store in memory.
 //!
-//! It has multipart uploads of one part, listings in pages of two, and `DELETE`, but no bulk delete.
+//! It supports multipart uploads with one part, listings with two keys per page, and `DELETE`, but not bulk deletes.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -17,7 +17,7 @@ pub struct FakeS3 {
 
 #[derive(Default)]
 pub struct State {
-    /// By `BUCKET/KEY`.
+    /// Object contents, keyed by `BUCKET/KEY`.
     pub objects: BTreeMap<String, Vec<u8>>,
     /// `Some(true)` demands a checksum for each part, as Object Lock does; `Some(false)` rejects one.
     pub wants_checksums: Option<bool>,

@@ -1,4 +1,4 @@
-//! Runs the program as a user does, against fake members or a real etcd.
+//! Tests the CLI end to end against fake members or a real etcd.
 
 mod bench;
 mod buckets;

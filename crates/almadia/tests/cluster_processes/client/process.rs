@@ -11,12 +11,12 @@ pub fn unused_address() -> String {
     listener.local_addr().unwrap().to_string()
 }
 
-/// Runs the program until it ends.
+/// Runs the binary to completion.
 pub fn almadia(endpoints: &[&str], words: &[&str]) -> Output {
     command(endpoints, words).output().unwrap()
 }
 
-/// The program, not started yet. The flags come first: after `--` they would belong to the command that `almadia` starts.
+/// Builds the command. Global flags come first, because arguments after `--` are passed to a child process.
 pub fn command(endpoints: &[&str], words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_almadia"));
     command
@@ -44,7 +44,7 @@ pub struct RunningProcess {
 }
 
 impl RunningProcess {
-    /// Starts it.
+    /// Spawns the process.
     pub fn start(endpoints: &[&str], words: &[&str]) -> Self {
         let mut child = command(endpoints, words)
             .stdout(Stdio::piped())
@@ -55,25 +55,25 @@ impl RunningProcess {
         Self { child, lines }
     }
 
-    /// Waits for the next line on standard output; empty at its end.
+    /// Reads the next line of standard output, or returns an empty string at EOF.
     pub fn line(&mut self) -> String {
         let mut line = String::new();
         self.lines.read_line(&mut line).unwrap();
         line
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Sends Ctrl-C; then like [`RunningProcess::end`].
+    /// Sends SIGINT, then calls [`RunningProcess::end`].
     pub fn interrupt(self) -> (String, String, i32) {
         self.signal(Signal::INT);
         self.end()
     }
 
-    /// Waits for its end; returns the rest of standard output, standard error, and the exit code.
+    /// Waits for the process to exit. Returns the remaining standard output, standard error and the exit code.
     pub fn end(mut self) -> (String, String, i32) {
         let (mut rest, mut complaints) = (String::new(), String::new());
         self.lines.read_to_string(&mut rest).unwrap();

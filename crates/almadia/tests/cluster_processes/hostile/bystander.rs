@@ -1,6 +1,6 @@
-//! Measures another client's puts during an attack.
+//! Measures the put latency of a well-behaved client during an attack.
 //!
-//! It has its own thread and runtime: it must wait for the member, not for the tasks of the attack.
+//! The client has its own thread and runtime, so that the attack's tasks do not distort its latency.
 
 use super::sized;
 use almadia_etcd::proto::etcdserverpb::PutRequest;
@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tonic::metadata::{Ascii, MetadataValue};
 
-/// The member that the bystander writes to, and its login.
+/// The endpoint and credentials of the well-behaved client.
 #[derive(Clone)]
 pub struct Identity {
     /// The member's URL.
@@ -22,11 +22,11 @@ pub struct Identity {
     pub token: Option<MetadataValue<Ascii>>,
 }
 
-/// Puts measured before an attack begins, for comparison. Fewer when they are so slow that the attack would begin unobserved.
+/// Target and minimum number of baseline puts. The baseline is cut short if it would overlap the attack.
 const QUIET_PUTS: usize = 200;
 const QUIET_PUTS_MIN: usize = 20;
 
-/// The measured puts, and the member's memory after each.
+/// Put latencies and the member's peak memory usage.
 pub struct Puts {
     /// The latency of each put.
     pub times: Vec<Duration>,
@@ -52,7 +52,7 @@ pub struct Bystander {
 }
 
 impl Bystander {
-    /// Measures puts without an attack, until `begins` or until there are enough.
+    /// Measures baseline put latency until `begins`, or until there are enough samples.
     pub fn in_quiet(
         who: &Identity,
         begins: Instant,

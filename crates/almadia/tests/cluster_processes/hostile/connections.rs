@@ -1,4 +1,4 @@
-//! Opens silent connections, and cancels requests as fast as it can send them.
+//! Tests idle connections and HTTP/2 rapid reset floods.
 
 use super::{KIB, MIB, Victim, headers, is_measured, sized};
 use almadia_test_server::http2::{DATA, RST_STREAM, frame, preface};
@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-/// Clients that cancel requests; the number stays the same, because they reconnect when disconnected.
+/// Number of clients that reset streams. Each reconnects when it is disconnected.
 const RESETTERS: usize = 25;
 
 /// Number of requests that are started and cancelled per socket write.
@@ -24,7 +24,7 @@ const RESETS_BYTES: u64 = 48 * MIB;
 /// Maximum memory per half-open connection.
 const HALF_OPEN_BYTES_MAX: u64 = 16 * KIB;
 
-/// The sent part of a body that stops in the middle, and its announced length.
+/// Bytes sent of a stalled request body, and its declared length.
 const BODY_BYTES: usize = 32 * 1024;
 const ANNOUNCED_BYTES: u32 = 1024 * 1024;
 
@@ -96,7 +96,7 @@ async fn stalled_bodies_time_out() {
     assert_eq!(victim.gauge("almadia_late_messages_total ").await, count as f64);
 }
 
-/// Returns whether the first stream gets only a status.
+/// Returns whether the first response is trailers-only.
 async fn is_refused(connection: &mut TcpStream) -> bool {
     loop {
         let mut head = [0; 9];
@@ -155,7 +155,7 @@ struct Counts {
     requests: AtomicU64,
 }
 
-/// Begins and cancels requests until the member closes the connection or the time is over.
+/// Opens and resets streams until the member closes the connection or the deadline passes.
 async fn reset_until_thrown_out(address: &str, counts: &Counts, until: Instant) {
     let Ok(mut connection) = TcpStream::connect(address).await else {
         return;
@@ -175,7 +175,7 @@ async fn reset_until_thrown_out(address: &str, counts: &Counts, until: Instant) 
     }
 }
 
-/// Returns the headers of a read, and its cancellation.
+/// Encodes the HEADERS frame of a read request, followed by RST_STREAM.
 fn reset_request(stream: u32) -> Vec<u8> {
     let cancel = frame(RST_STREAM, 0, stream, &8u32.to_be_bytes());
     [headers("/etcdserverpb.KV/Range", stream), cancel].concat()

@@ -1,6 +1,6 @@
-//! Sends messages that never end, on connections without a login.
+//! Sends incomplete messages on unauthenticated connections.
 //!
-//! They show how much memory one connection can use.
+//! The test measures how much memory one connection can consume.
 
 use super::{MIB, Victim, headers, sized};
 use crate::deployment::succeeded;
@@ -57,10 +57,10 @@ async fn partial_messages_use_bounded_memory() {
     drop(held);
 }
 
-/// A connection without a login, with HTTP/2's flow control.
+/// An unauthenticated HTTP/2 connection that respects flow control.
 struct Unknown {
     connection: TcpStream,
-    /// The bytes that may still be sent: on the connection, on a new stream, and on each open one.
+    /// Flow control windows: for the connection, for a new stream, and for each open stream.
     window: i64,
     stream_window: i64,
     open: BTreeMap<u32, i64>,
@@ -80,7 +80,7 @@ impl Unknown {
         }
     }
 
-    /// Begins one message after the other, each as long as allowed, and sends as much of each as it may, except the last bytes.
+    /// Sends maximum-size messages as far as flow control allows, withholding the last bytes of each.
     async fn fill(mut self) -> Self {
         let mut next = 1;
         while self.hear().await {
@@ -132,7 +132,7 @@ impl Unknown {
         self.sent += payload.len() as u64;
     }
 
-    /// Reads the frames that have arrived; returns false at the end of the connection.
+    /// Reads the available frames. Returns false if the connection is closed.
     async fn hear(&mut self) -> bool {
         // Until the member has accepted a good part of a message, silence more likely means a busy machine.
         let limit = if self.sent < u64::from(MESSAGE_BYTES) / 2 {

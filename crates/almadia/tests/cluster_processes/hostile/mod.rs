@@ -1,8 +1,8 @@
-//! Attacks a real process as hostile clients would: others are served, memory stays bounded.
+//! Tests that a member under attack keeps serving other clients in bounded memory.
 //!
-//! Small forms run with the other tests. `ALMADIA_TEST_FULL=1` runs large ones, and each prints its figures: `ALMADIA_TEST_FULL=1
-//! cargo test --release -p almadia --test cluster_processes hostile -- --nocapture --test-threads 1`. Only these assert how much
-//! slower other clients may become: debug builds next to other tests prove nothing about that.
+//! The tests are scaled down by default. For full-size runs that print their measurements, use `ALMADIA_TEST_FULL=1
+//! cargo test --release -p almadia --test cluster_processes hostile -- --nocapture --test-threads 1`. Only those runs
+//! assert latency bounds, because timings are meaningless in debug builds that run alongside other tests.
 
 mod bystander;
 mod connections;
@@ -31,9 +31,9 @@ const MIB: u64 = 1 << 20;
 /// Baseline memory for serving: buffers, the start of the log and allocator overhead. Each attack adds its own limit.
 const SERVING_BYTES: u64 = 16 * MIB;
 
-/// The slowdown allowed for other clients: three times, or half of a heartbeat's interval if they were fast. An attack uses both
-/// processors. A put passes four threads (the client's runtime, consensus, the log, and back), and each of them then waits for
-/// about four others, 3 ms each. A client with a response within 50 ms notices nothing, nor does a member.
+/// Allowed latency for other clients: three times the baseline or half a heartbeat interval (50 ms), whichever is
+/// greater. An attack saturates both CPUs, and a put takes four thread hops (client runtime, consensus, WAL and back),
+/// each waiting for about four other threads at 3 ms each. A 50 ms delay affects neither clients nor members.
 const SLOWER_MAX: u32 = 3;
 const SLOW_ANYHOW: Duration = Duration::from_millis(50);
 
@@ -51,18 +51,18 @@ fn is_measured() -> bool {
     !cfg!(debug_assertions) && sized(false, true)
 }
 
-/// Raises the limit of open files as far as this process may: attackers need many.
+/// Raises the open file limit to its maximum, because the attacks need many sockets.
 fn raise_open_files() {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).expect("up to the maximum anybody may");
 }
 
-/// One member, and a client that continues to put during the attack.
+/// The member under attack, and a well-behaved client that keeps writing to it.
 struct Victim {
     deployment: Deployment,
     pid: u32,
-    /// The client that continues to put.
+    /// The well-behaved client.
     bystander: Identity,
 }
 
@@ -88,7 +88,7 @@ impl Victim {
         }
     }
 
-    /// Switches access control on; the client that continues to put is root, with the password "secret".
+    /// Enables authentication. The well-behaved client logs in as root with the password "secret".
     async fn with_users(mut self) -> Self {
         let mut auth = AuthClient::new(self.client().await.channel());
         let root = AuthUserAddRequest {
@@ -124,7 +124,7 @@ impl Victim {
         resident_bytes(self.pid)
     }
 
-    /// Returns the processor time of the process so far, including the kernel's.
+    /// Returns the member's total user and system CPU time.
     fn cpu_time(&self) -> Duration {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap();
         // The process name may contain anything; the following fields are counted from the third.
@@ -138,7 +138,7 @@ impl Victim {
         Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second())
     }
 
-    /// One number from the member's metrics; `start` is the beginning of its line, up to the value.
+    /// Returns the value of the metric whose line begins with `start`.
     async fn gauge(&self, start: &str) -> f64 {
         let url = self.deployment.urls[0].clone();
         // Outside of the runtime's tasks, because those are measured.
@@ -146,8 +146,8 @@ impl Victim {
         value(&text.await.unwrap(), start)
     }
 
-    /// Measures another client's puts until `attack`, which begins at `begins`, is over. Returns their 99th percentile and the
-    /// memory growth, which may reach [`SERVING_BYTES`] and `attack_bytes`.
+    /// Runs `attack` at `begins`, measuring another client's p99 put latency and the member's memory growth. The growth
+    /// must not exceed [`SERVING_BYTES`] plus `attack_bytes`.
     async fn watched<T>(
         &self,
         what: &str,
@@ -205,7 +205,7 @@ fn resident_bytes(pid: u32) -> u64 {
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
 }
 
-/// Returns the headers of a call.
+/// Encodes the HEADERS frame of a gRPC request.
 fn headers(path: &str, stream: u32) -> Vec<u8> {
     let block = content_block(path, b"x", b"application/grpc");
     frame(HEADERS, END_HEADERS, stream, &block)

@@ -1,6 +1,6 @@
-//! Guesses passwords, which cost a member one hash each.
+//! Tests the throttling of password guesses, each of which requires an expensive hash.
 //!
-//! Few are checked; the others are rejected at no cost.
+//! Only a few guesses are verified. The rest are rejected without hashing.
 
 use super::{MIB, Victim, sized};
 use almadia_etcd::proto::etcdserverpb::AuthenticateRequest;
@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tonic::Code;
 use tonic::transport::Channel;
 
-/// Passwords per minute that are checked for one user from one address: the default of `--max-failed-logins`.
+/// Password checks allowed per minute for each user and address: the default of `--max-failed-logins`.
 const LOOKED_AT_PER_MINUTE: f64 = 10.0;
 
 /// Maximum memory for the attackers' connections and the hashing threads.
@@ -67,7 +67,7 @@ async fn password_guessing_is_throttled() {
     assert_eq!(counted, guessed.refused as f64);
 }
 
-/// Guesses until this many guesses were rejected.
+/// Sends wrong passwords until `refusals` attempts have been rejected.
 async fn guess_until_refused(guesser: usize, channel: Channel, refusals: usize) -> GuessResults {
     let (mut auth, mut guessed) = (AuthClient::new(channel), GuessResults::default());
     while guessed.refused < refusals {

@@ -1,4 +1,4 @@
-//! Floods the peer ports with silent connections; members must still reach each other.
+//! Tests that members stay connected while idle connections flood their peer ports.
 
 use super::raise_open_files;
 use crate::deployment::{Deployment, PATIENCE};
@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-/// Attackers per member. Each reconnects all the time and keeps some of its connections open: together more than a member keeps
-/// waiting.
+/// Number of attackers per member. Each reconnects continuously, and together they hold more connections open than the
+/// member's limit on pending connections.
 const STRANGERS: usize = 4;
 const KEPT: usize = 80;
 
 /// Delay between connections, which gives thousands per second at each member.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// All peer ports are flooded while clients write: a killed follower restarts and catches up, a killed leader is replaced, and no
-/// acknowledged write is lost.
+/// All peer ports are flooded while clients write: a killed follower restarts and catches up, a killed leader is
+/// replaced, and no acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_survives_peer_port_flood() {
     raise_open_files();
@@ -54,7 +54,7 @@ async fn cluster_survives_peer_port_flood() {
     deployment.holds(&history, "w/", 3).await;
 }
 
-/// Connects again and again, sends nothing, and closes the oldest connection.
+/// Opens idle connections in a loop, closing the oldest ones.
 async fn come_again(address: String) {
     let mut kept = VecDeque::new();
     loop {
@@ -85,7 +85,7 @@ async fn refused_above(deployment: &Deployment, ordinal: usize, count: f64) {
     }
 }
 
-/// Waits until a member has applied what another one had applied at the start of the call.
+/// Waits until member `ordinal` reaches the current applied index of member `with`.
 async fn catches_up(deployment: &Deployment, ordinal: usize, with: usize) {
     let mut wanted = None;
     deployment

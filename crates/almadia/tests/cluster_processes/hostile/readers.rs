@@ -1,4 +1,4 @@
-//! Reads the whole store in one response, with many clients at once.
+//! Tests memory usage when many clients read the entire keyspace concurrently.
 
 use super::{KIB, Victim, request, sized};
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
@@ -11,7 +11,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-/// The part of `--max-answer-bytes` that a response uses for each key.
+/// Bytes charged against `--max-answer-bytes` for each key in a response.
 const KEY_BYTES: usize = 16;
 
 /// Maximum additional memory per response: its connection, HTTP/2's send buffer (64 KiB), and chunks in flight.
@@ -35,7 +35,7 @@ impl ReaderLoad {
         }
     }
 
-    /// Memory for this many responses, and half of one more.
+    /// Returns a memory budget for the allowed number of responses, plus half a response.
     fn budget_bytes(&self) -> usize {
         self.keys * KEY_BYTES * self.at_once + self.keys * KEY_BYTES / 2
     }
@@ -55,8 +55,7 @@ impl ReaderLoad {
         victim
     }
 
-    /// All clients read at the same time, with the request from `request`. The responses are complete, and no more than allowed
-    /// exist at once.
+    /// Sends `request` from all clients concurrently. Responses must be complete and respect the concurrency limit.
     async fn attacks(&self, victim: &Victim, what: &str, request: impl Fn(usize) -> Vec<u8>) {
         let address = victim.address();
         let attack = async {
@@ -139,7 +138,7 @@ async fn full_scans_in_write_txns_use_bounded_memory() {
     crowd.attacks(&victim, &what, request).await;
 }
 
-/// Sends a request on a new connection with the widest windows and drops the response; returns its length in bytes.
+/// Sends a request on a new connection with maximum flow control windows. Discards the response and returns its size.
 async fn read_and_drop(address: &str, request: &[u8]) -> u64 {
     let mut connection = TcpStream::connect(address).await.unwrap();
     let mut greeting = greeting();

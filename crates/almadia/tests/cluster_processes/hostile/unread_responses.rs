@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-/// Nearly the largest allowed response, as one value or as many.
+/// Response size, just below the maximum, made up of either one large value or many small ones.
 const ANSWER_BYTES: usize = 1_500_000;
 const SMALL_VALUE_BYTES: usize = 1000;
 
@@ -21,11 +21,11 @@ const CONNECTION_BYTES_MAX: u64 = 512 * KIB;
 /// Maximum total memory for large lines of the JSON gateway.
 const LINES_BYTES_MAX: u64 = 16 * MIB;
 
-/// A response that the client does not read for this long is dropped, and its connection closed.
+/// Timeout after which an unread response is dropped and its connection is closed.
 const PATIENCE: &str = "3s";
 const CLOSED_WITHIN: Duration = Duration::from_secs(60);
 
-/// All events of the key "large".
+/// A JSON request to watch the key "large" from revision 1.
 const WATCH: &str = r#"{"create_request":{"key":"bGFyZ2U=","start_revision":1}}"#;
 
 fn read(key: &str, range_end: &str) -> RangeRequest {
@@ -36,8 +36,8 @@ fn read(key: &str, range_end: &str) -> RangeRequest {
     }
 }
 
-/// Returns all data that the client sends: one request per stream, for one large value or many small ones, complete or
-/// as a stream, or for lines of JSON.
+/// Encodes the client's requests, one per stream. They cover one large value, many small values, unary and streaming
+/// responses, and JSON lines.
 fn greed(preface: &[u8], streams: usize) -> Vec<u8> {
     let mut bytes = preface.to_vec();
     let watch = content_block("/v3/watch", b"x", b"application/json");

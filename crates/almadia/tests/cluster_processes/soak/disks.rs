@@ -1,7 +1,7 @@
-//! Fills a member's disk for a while.
+//! Tests members whose disk is temporarily full.
 //!
-//! It has a small filesystem of its own, in an image or in memory. Where the machine does not let tests mount one, this is skipped, and the
-//! output says so.
+//! The member runs on a small image-backed or in-memory filesystem. If mounting is not permitted, the test is reported
+//! as skipped.
 
 use super::harness::{Load, Soak, seconds};
 use super::workload::new_rng;

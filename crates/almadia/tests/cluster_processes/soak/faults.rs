@@ -25,7 +25,7 @@ pub enum Fault {
     PauseTwo,
 }
 
-/// Injects a fault, ends it, and waits a little. Returns what was done.
+/// Injects a fault, recovers from it, and pauses briefly. Returns a description of the fault.
 pub async fn inflict(deployment: &mut Deployment, fault: Fault, rng: &mut TestRng) -> String {
     let members = deployment.urls.len();
     let first = rng.below(members as u64) as usize;

@@ -11,19 +11,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// A busy machine may need this long to find and revoke a lease.
+/// Allowed delay in revoking an expired lease on a heavily loaded machine.
 const LEASE_LATE: Duration = Duration::from_secs(15);
 
 /// Minimum rate of completed calls for a run to be meaningful.
 const ANSWERED_PER_SECOND_MIN: usize = 5;
 
-/// Returns the duration of the faults.
+/// Returns the duration of the fault injection phase.
 pub fn seconds() -> u64 {
     let told = std::env::var("ALMADIA_SOAK_SECONDS").ok();
     told.and_then(|text| text.parse().ok()).unwrap_or(4)
 }
 
-/// A cluster under faults.
+/// The cluster and history recorder of a soak test.
 pub struct Soak {
     /// The member processes.
     pub deployment: Deployment,
@@ -32,7 +32,7 @@ pub struct Soak {
 }
 
 impl Soak {
-    /// Returns a cluster of this many members, not running yet.
+    /// Configures a cluster without starting it.
     pub fn planned(members: usize) -> Soak {
         Soak {
             deployment: Deployment::planned(members),
@@ -123,7 +123,7 @@ impl Load {
         }
     }
 
-    /// Waits until every member has reported everything.
+    /// Waits until every member's watcher has reached `revision`.
     pub async fn watchers_end(mut self, recorder: &Recorder, revision: i64) {
         let deadline = Instant::now() + crate::deployment::PATIENCE;
         while recorder.told_by_all() < revision {

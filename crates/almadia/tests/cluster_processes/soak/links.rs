@@ -125,7 +125,7 @@ async fn run_partitions_in_namespace() {
     soak.finish(load).await;
 }
 
-/// Starts all members, each in its namespace, under its address there.
+/// Starts each member in its own network namespace.
 fn start_in(spaces: &Spaces, deployment: &mut Deployment) {
     let moved = |url: &str, ordinal: usize| url.replace("127.0.0.1", &address(ordinal));
     let urls: Vec<(String, String)> = deployment
@@ -154,7 +154,7 @@ fn start_in(spaces: &Spaces, deployment: &mut Deployment) {
     }
 }
 
-/// Cuts a member off, wholly or in one direction or from one other member, and heals it.
+/// Partitions a member fully, in one direction or from one peer, then heals the partition.
 async fn cut(spaces: &Spaces, rng: &mut TestRng) -> String {
     let member = rng.below(MEMBERS as u64) as usize;
     let other = (member + 1) % MEMBERS;
@@ -188,7 +188,7 @@ fn others(member: usize) -> impl Iterator<Item = usize> {
     (0..MEMBERS).filter(move |other| *other != member)
 }
 
-/// Drops everything that the first of each pair sends to the second, for a while.
+/// Temporarily drops all packets for each (sender, receiver) pair.
 async fn silence(spaces: &Spaces, pairs: &[(usize, usize)], rng: &mut TestRng) {
     let routes = |what: &str| {
         for (from, to) in pairs {

@@ -1,10 +1,10 @@
 //! Runs real processes under faults, and checks the clients' histories as the simulator does.
 //!
-//! That is linearizability of the whole history, the nine watch checks, leases, locks, compaction.
+//! The checks cover linearizability, the nine watch guarantees, leases, locks and compaction.
 //!
-//! Each test runs for `ALMADIA_SOAK_SECONDS` (default: 4; CI: 20, `FULL=1`: 600). A history with a finding is kept as
-//! `almadia-soak-*.jsonl` in the directory for temporary files, so that it can be read and checked again. Tests that the machine does not
-//! allow (mounts, network namespaces) are skipped, and the output says so.
+//! Each test runs for `ALMADIA_SOAK_SECONDS` (default: 4; CI: 20, `FULL=1`: 600). A history with a violation is saved
+//! as `almadia-soak-*.jsonl` in the temporary directory for later analysis. Tests are reported as skipped if the
+//! machine does not permit the mounts or network namespaces that they need.
 
 mod disks;
 mod faults;

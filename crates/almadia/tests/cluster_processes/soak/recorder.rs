@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-/// Records the observations of a run.
+/// Records the client calls, watch responses and faults of a run.
 pub struct Recorder {
     members: usize,
     begun: Instant,
@@ -19,7 +19,7 @@ pub struct Recorder {
 #[derive(Default)]
 struct Observations {
     history: History,
-    /// The revision up to which each member has reported, by ordinal.
+    /// The highest revision that each member's watcher has observed, by ordinal.
     told: BTreeMap<usize, Revision>,
 }
 
@@ -62,7 +62,7 @@ impl Recorder {
         self.seen.lock().unwrap().history.watches.push(watch);
     }
 
-    /// Records the changes that a member reports, by events or progress: whole revisions.
+    /// Records a watch response's events, grouped by revision, and advances the member's observed revision.
     pub fn changes(&self, member: usize, received: &WatchMessage) {
         let revision = |event: &Event| event.changed().mod_revision;
         let events = &received.response.events;
@@ -79,12 +79,12 @@ impl Recorder {
         *told = (*told).max(last);
     }
 
-    /// Returns the revision up to which a member has reported.
+    /// Returns the highest revision that the member's watcher has observed.
     pub fn told(&self, member: usize) -> Revision {
         self.seen.lock().unwrap().told.get(&member).copied().unwrap_or(1)
     }
 
-    /// Returns the revision up to which all members have reported.
+    /// Returns the highest revision that all members' watchers have observed.
     pub fn told_by_all(&self) -> Revision {
         let seen = self.seen.lock().unwrap();
         if seen.told.len() < self.members {

@@ -27,7 +27,7 @@ pub enum Kind {
     Leases,
     /// Acquires and releases a lock.
     Locks,
-    /// Compacts revisions that all members have reported.
+    /// Compacts revisions that all members' watchers have observed.
     Compacts,
 }
 
@@ -101,7 +101,7 @@ struct Client {
     member: usize,
     channel: Channel,
     rng: TestRng,
-    /// The newest revision it has seen.
+    /// The highest revision that this client has seen.
     newest: Revision,
 }
 

@@ -58,7 +58,7 @@ async fn undo_finds_revision_by_object_name() {
 
 /// An object that is deleted again while the command watches is restored again, and reported.
 #[tokio::test]
-async fn removed_object_is_restored_again() {
+async fn object_deleted_during_undo_is_restored_again() {
     let site = UndoFixture::start(&[]).await;
     site.put(SECRET, OWNED).await;
     let delete = || site.run_all(&[&format!("del {SECRET}")]);
@@ -82,9 +82,9 @@ async fn removed_object_is_restored_again() {
     );
 }
 
-/// An object whose encryption key no stored object uses is written only on request.
+/// An object encrypted with a key that is no longer in use is restored only on request.
 #[tokio::test]
-async fn retired_encryption_key_is_not_written() {
+async fn object_with_retired_encryption_key_is_not_restored() {
     let site = UndoFixture::start(&[]).await;
     site.put(SECRET, "k8s:enc:aesgcm:v1:old:data").await;
     site.run_all(&[&format!("del {SECRET}")]);

@@ -1,6 +1,6 @@
 //! Checks undos of random histories against the reference model, with a concurrent writer and kills.
 //!
-//! The model holds the store's whole history. Every revision that the test has not written itself is the undo's.
+//! The model holds the store's full history. Revisions that the test did not write are attributed to the undo.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
@@ -29,7 +29,7 @@ struct Writer {
 }
 
 impl Writer {
-    /// Returns the last revision that it has written.
+    /// Makes `count` random changes and returns the last revision written.
     async fn write(&mut self, count: u64) -> i64 {
         for _ in 0..count {
             let key = format!("{}{}", self.prefix, self.rng.below(KEY_COUNT)).into();
@@ -56,14 +56,14 @@ impl Writer {
     }
 }
 
-/// A finished undo and its reverse.
+/// The results of an undo and its reversal.
 struct Run {
     model: Model,
-    /// The revisions of the writer.
+    /// The revisions written by the concurrent writer.
     foreign: BTreeSet<i64>,
     point: i64,
     planned: i64,
-    /// The last revision before the reverse.
+    /// The last revision before the reversal.
     end: i64,
     takes_locks: bool,
     lines: Vec<Value>,
@@ -193,7 +193,7 @@ impl Run {
         assert_eq!(self.is_success, conflict_count == 0);
     }
 
-    /// The undo writes only earlier values over planned ones, moves no lock, and is reversed unless overwritten.
+    /// Checks that each write restores the earlier value, respects guards and locks, and is reversed if untouched.
     fn check_writes(&self) {
         for write in self.own_writes().filter(|write| write.mod_revision <= self.end) {
             let (key, revision) = (&write.key, write.mod_revision);
@@ -220,7 +220,7 @@ impl Run {
         }
     }
 
-    /// The reverse replaces only what the undo wrote. The writer may have made a planned deletion first.
+    /// Checks that the reversal replaces only the undo's writes. The writer may have preempted a planned deletion.
     fn check_reverse(&self) {
         for write in self.own_writes().filter(|write| write.mod_revision > self.end) {
             let is_own = match self.model.get(&write.key, self.end) {

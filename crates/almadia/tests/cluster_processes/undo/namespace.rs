@@ -10,7 +10,7 @@ const OBJECT: &str = r#"{"metadata":{}}"#;
 const CHANGED_OBJECT: &str = r#"{"metadata":{},"data":{}}"#;
 const DELETE_ALL: &str = "del /registry/ --prefix";
 
-/// Returns a cluster with the namespace and its two objects, and its revision.
+/// Creates a cluster with a namespace and two objects, and returns it with its revision.
 async fn shop() -> (UndoFixture, i64) {
     let site = UndoFixture::start(&[]).await;
     site.put(NAMESPACE, OBJECT).await;

@@ -55,7 +55,7 @@ fn user_commands_manage_users() {
     );
 }
 
-/// A write that waits for other passwords to be hashed must not end with an unknown outcome.
+/// A request queued behind other password hashes must not time out with an unknown outcome.
 #[test]
 fn user_add_waits_for_slow_hashing() {
     let member = FakeMember::with(FakeBehavior::Slow);

@@ -1,4 +1,4 @@
-//! Tests the program under the names `etcdctl` and `etcdutl`.
+//! Tests the binary when invoked as `etcdctl` or `etcdutl`.
 //!
 //! The expected results are those of etcd 3.7.1's programs.
 
@@ -51,7 +51,7 @@ fn succeeds(member: &FakeMember, line: &str, input: &str) -> String {
 
 /// Under the name `almadia`, a dash still means standard input.
 #[test]
-fn values_are_stored_as_written() {
+fn put_stores_values_verbatim() {
     let member = FakeMember::start();
     for (line, key, value) in [
         ("etcdctl put a -", "a", "-"),

@@ -1,4 +1,4 @@
-//! Tests commands, flags and variables as users and scripts of etcdctl write them.
+//! Tests compatibility with etcdctl's commands, flags and environment variables.
 
 use super::{done, json, refused};
 use crate::client::process::{RunningProcess, almadia, command, outcome};

@@ -1,4 +1,4 @@
-//! Tests `lock` and `elect`: acquire, pass on, always release.
+//! Tests acquisition, handover and release in `lock` and `elect`.
 
 use rustix::process::Signal;
 

@@ -21,7 +21,7 @@ fn done(member: &FakeMember, words: &[&str]) -> String {
     text
 }
 
-/// Runs a command that must fail; returns its one line and the exit code.
+/// Runs a command that must fail, and returns its one-line error and exit code.
 #[track_caller]
 fn refused(member: &FakeMember, words: &[&str]) -> (String, i32) {
     let output = almadia(&[&member.address], words);

@@ -1,4 +1,4 @@
-//! Tests that `watch` and `get --stream` print everything once, although members fail.
+//! Tests that `watch` and `get --stream` print each result exactly once despite member failures.
 
 use std::iter::repeat_with;
 
