@@ -3,7 +3,7 @@
 use almadia_proto::etcdserverpb::AlarmType;
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-/// Bytes as one line of text: escapes everything except printable UTF-8, and tabs, line ends and backslashes.
+/// Formats bytes as one line, escaping tabs, newlines, backslashes and anything that is not printable UTF-8.
 pub fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -24,7 +24,7 @@ pub fn escaped(bytes: &[u8]) -> String {
     text
 }
 
-/// Columns, padded to the widest cell; no blanks at line ends.
+/// Formats a table with each column padded to its widest cell, without trailing whitespace.
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let widths = column_widths(header, rows);
     let line = |cells: &[&str]| {
@@ -59,7 +59,7 @@ pub fn base64(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
-/// etcd's name of an alarm.
+/// Returns etcd's name for an alarm type.
 pub fn alarm_name(alarm: i32) -> &'static str {
     AlarmType::try_from(alarm).map_or("UNKNOWN", |alarm| alarm.as_str_name())
 }

@@ -1,4 +1,4 @@
-//! Opens TLS connections for the client commands and explains the usual mistakes.
+//! Opens TLS connections for the client commands and diagnoses common misconfigurations.
 
 use std::future::Future;
 use std::io;
@@ -20,13 +20,13 @@ use super::address::Address;
 use super::error::CommandError;
 pub use super::security::{Security, TlsArguments};
 
-/// gRPC's protocol, by its ALPN name.
+/// The ALPN identifier of HTTP/2, which gRPC requires.
 pub const ALPN: [&[u8]; 1] = [b"h2"];
 
-/// Timeout for probing whether a member uses TLS, which improves an error message.
+/// Timeout for probing whether a member uses TLS. The result is used only in error messages.
 const PROBE_MAX: Duration = Duration::from_millis(500);
 
-/// Connects to one member for a channel: TCP, then the TLS handshake.
+/// A gRPC channel connector that opens a TCP connection to one member and performs the TLS handshake.
 #[derive(Clone)]
 pub struct Dialer {
     authority: String,
@@ -107,7 +107,7 @@ impl Service<Uri> for SocketDialer {
     }
 }
 
-/// Whether a member speaks TLS on a port or socket that the client used without it.
+/// Probes whether a member expects TLS at an address that the client dialed in plaintext.
 pub async fn speaks_tls(address: &Address) -> bool {
     let anybody = ClientFiles {
         trust: Trust::Anybody,
@@ -138,7 +138,7 @@ pub async fn speaks_tls(address: &Address) -> bool {
         .is_ok_and(|handshake| handshake.is_some())
 }
 
-/// Connects again to read why a member has hung up. HTTP/2 loses the alert if one of its writes fails first.
+/// Reconnects to read the TLS alert that closed the connection. HTTP/2 loses the alert if a write fails first.
 pub(crate) async fn rejection(address: &Address) -> Option<String> {
     let probe = async {
         let mut stream = Dialer::new(address).ok()?.dial().await.ok()?.into_inner();
@@ -149,8 +149,8 @@ pub(crate) async fn rejection(address: &Address) -> Option<String> {
     tokio::time::timeout(PROBE_MAX, probe).await.ok()?
 }
 
-/// The TLS error inside a connection error: with TLS 1.3 a member rejects the client's certificate only after the client has
-/// finished its handshake.
+/// Extracts the TLS error from a connection error. With TLS 1.3, a member rejects the client certificate only after the
+/// client has finished its handshake.
 pub fn told_later(error: &(dyn std::error::Error + 'static), address: &Address) -> Option<String> {
     let mut cause = Some(error);
     while let Some(error) = cause {

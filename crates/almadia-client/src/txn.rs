@@ -42,10 +42,10 @@ pub struct TxnArguments {
     pub interactive: bool,
 }
 
-/// etcdctl's exit code for a script that it cannot read.
+/// etcdctl's exit code for an invalid script.
 const ETCDCTL_INVALID_INPUT: u8 = 3;
 
-/// The prompts for the parts; a blank line ends each.
+/// Prompts for the three sections of a script. A blank line ends each section.
 const PARTS: [&str; 3] = [
     "compares:",
     "success requests (get, put, del):",
@@ -101,8 +101,8 @@ fn script(arguments: &TxnArguments) -> Result<String, CommandError> {
     Ok(script)
 }
 
-/// Reads a script, and reports whether each part ended with a blank line, the only sign that the input is not
-/// truncated.
+/// Reads a script and reports whether each section ended with a blank line, which is the only way to detect truncated
+/// input.
 fn read_parts(
     mut input: impl BufRead,
     stops_early: bool,
@@ -221,7 +221,7 @@ mod tests {
         assert_eq!(report.json["responses"][1]["get"]["kvs"][0]["value"], "1");
     }
 
-    /// Truncation is detected at any byte.
+    /// The script is truncated at every byte offset.
     #[test]
     fn truncated_script_is_detected() {
         let read = |text: &str, stops_early| read_parts(text.as_bytes(), stops_early, |_| {}).expect("text");

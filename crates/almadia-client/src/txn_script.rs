@@ -1,8 +1,8 @@
 //! Parses a transaction's script in etcdctl's syntax.
 //!
-//! The parts: compares, a blank line, operations if all compares hold, a blank line, operations otherwise.
+//! A script has three sections, separated by blank lines: compares, success operations and failure operations.
 //!
-//! Operations are written as the commands put, get and del with their flags. It only parses; it sends nothing.
+//! Operations use the syntax and flags of the `put`, `get` and `del` commands. This module sends no requests.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -81,7 +81,7 @@ fn at_line(line: usize, why: &str) -> CommandError {
     CommandError::usage(format!("line {line} of the transaction: {why}"))
 }
 
-/// Parses `mod("key") > "7"`; quotes are optional where the text is clear without them.
+/// Parses a compare such as `mod("key") > "7"`. Quotes are optional if the text is unambiguous.
 fn compare(line: &str) -> Result<Compare, String> {
     let wrong = || {
         format!(
@@ -174,7 +174,7 @@ fn operation(line: &str) -> Result<RequestOp, String> {
     })
 }
 
-/// clap's message is long; the line number and its first line are enough here.
+/// Returns the first line of a clap error. Together with the script's line number, it identifies the problem.
 fn first_line(error: &clap::Error) -> String {
     let text = error.to_string();
     let line = text.lines().next().unwrap_or_default();
@@ -217,7 +217,7 @@ mod tests {
         assert_eq!(&put.value[..], b"say \"hi\"");
     }
 
-    /// A compare means the same with every kind of quote.
+    /// The quoting style does not affect the parsed compare.
     #[test]
     fn quotes_are_stripped_from_compares() {
         let plain = parse("value(\"color\") = \"red\"").expect("valid");
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_may_be_empty() {
+    fn script_sections_may_be_empty() {
         let txn = parse("\nput a 1\n").expect("valid");
         assert_eq!(
             (txn.compare.len(), txn.success.len(), txn.failure.len()),

@@ -6,7 +6,7 @@ use tonic::Code;
 use super::error::CommandError;
 use super::output::{escaped, insert_bytes, size, without_controls};
 
-/// A key or prefix as one printable line. The empty prefix is shown as it is typed.
+/// Formats a key or prefix as one printable line. The empty prefix is shown in command-line syntax.
 pub(crate) fn name(bytes: &[u8]) -> String {
     match bytes {
         [] => "\"\"".to_owned(),
@@ -19,7 +19,7 @@ pub(crate) fn bytes(count: u64) -> String {
     size(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
-/// The JSON object `fields` with a key or prefix added under `field`, in base64 if it is not UTF-8.
+/// Adds a key or prefix to the JSON object `fields` under `field`, base64-encoded if it is not UTF-8.
 pub(crate) fn named(field: &str, name: &[u8], fields: Value) -> Value {
     let mut object = Map::new();
     insert_bytes(&mut object, field, name);
@@ -29,7 +29,7 @@ pub(crate) fn named(field: &str, name: &[u8], fields: Value) -> Value {
     Value::Object(object)
 }
 
-/// Replaces the error of a server that lacks the service of `command`.
+/// Returns a clearer error if the server does not implement the service that `command` needs.
 pub(crate) fn explain(error: CommandError, command: &str) -> CommandError {
     match error {
         CommandError::Refused {

@@ -193,13 +193,13 @@ async fn get(arguments: &UserGetArguments, cluster: &Cluster) -> Result<Report, 
     }))
 }
 
-/// Plain text, with keys as they are.
+/// The plain text output format, with unencoded keys.
 const PLAIN: EtcdctlFormat = EtcdctlFormat {
     kind: Kind::Simple,
     hex: false,
 };
 
-/// The user's roles, each with its permissions.
+/// Fetches the permissions of each of the user's roles.
 async fn details(name: &str, roles: &[String], cluster: &Cluster) -> Result<Report, CommandError> {
     let mut text = String::new();
     let mut words = format!("User: {name}\n").into_bytes();

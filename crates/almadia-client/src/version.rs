@@ -1,4 +1,4 @@
-//! Prints the versions of this program and of etcd's API: `almadia version`.
+//! Prints the binary version and the etcd API version: `almadia version`.
 
 use serde_json::json;
 

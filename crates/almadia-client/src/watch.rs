@@ -1,6 +1,6 @@
 //! Prints changes as they happen: `almadia watch`.
 //!
-//! When a member stops, the watch continues at another one after the last revision seen: it prints no change twice and omits none.
+//! If a member stops, the watch resumes on another member after the last revision seen, without gaps or duplicates.
 
 use std::ffi::OsString;
 use std::process::Command;
@@ -83,18 +83,18 @@ pub enum Filter {
     Nodelete,
 }
 
-/// The requests of a watch stream. Dropping it ends the stream.
+/// The sender for a watch stream's requests. Dropping it closes the stream.
 pub type WatchRequests = mpsc::Sender<WatchRequest>;
 
-/// A watch in progress.
+/// Prints the events of a running watch.
 struct WatchPrinter {
     request: WatchCreateRequest,
     output: Output,
-    /// Remaining changes; `None`: no limit.
+    /// Number of events left before exiting, or `None` if unlimited.
     left: Option<u64>,
     /// The command to run for each event, or empty for none.
     command: Vec<OsString>,
-    /// Keeps the request half of the stream open: the watches end with it.
+    /// Keeps the request stream open, because closing it cancels the watches.
     asking: Option<WatchRequests>,
 }
 
@@ -123,7 +123,7 @@ impl WatchArguments {
 }
 
 impl WatchArguments {
-    /// The keys from the command line; if there are none, from etcdctl's variables.
+    /// Returns the keys from the command line, falling back to etcdctl's environment variables.
     fn keys(&self) -> Result<KeyArguments, CommandError> {
         let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
         match (&self.keys.key, variable("ETCDCTL_WATCH_KEY")) {
@@ -157,7 +157,7 @@ pub async fn run(
     Ok(Report::printed())
 }
 
-/// Opens a stream with this watch on it.
+/// Opens a watch stream and creates the given watch.
 pub async fn open(
     watch: &WatchCreateRequest,
     cluster: &Cluster,
@@ -249,7 +249,7 @@ impl WatchPrinter {
         print_on(self.output, text, &json)
     }
 
-    /// Runs the command for a change and waits for its end, so that changes stay in order.
+    /// Runs the command for an event and waits for it to exit, so that events are handled in order.
     fn run_command(&self, event: &Event, revision: i64) -> Result<(), CommandError> {
         let Some((program, arguments)) = self.command.split_first() else {
             return Ok(());
@@ -290,7 +290,7 @@ impl WatchPrinter {
     }
 }
 
-/// The error of a watch that the cluster rejects. The reason may be a whole gRPC error as text.
+/// Converts a watch's cancel reason to an error. The reason may be a formatted gRPC error.
 fn refused(reason: &str) -> CommandError {
     let words = reason.rsplit_once("desc = ").map_or(reason, |(_, words)| words);
     let code = [

@@ -2,7 +2,7 @@
 //!
 //! An ambiguous line causes an error that explains how to fix it. The words are not interpreted.
 
-/// A kind of quote.
+/// A quoting style.
 struct Quote {
     opens: char,
     /// The characters that close the quote.
@@ -42,15 +42,15 @@ impl Quote {
     }
 }
 
-/// Splits a line.
+/// Splits a line into words.
 ///
 /// # Errors
-/// The first ambiguous quote or escape.
+/// Fails at the first ambiguous quote or escape.
 pub fn words(line: &str) -> Result<Vec<Vec<u8>>, String> {
     split(line, |text| word(text, None))
 }
 
-/// Splits a line as etcdctl splits an operation: only `"` and `'` at the start of a word are quotes, and only ASCII blanks separate.
+/// Splits a line as etcdctl does: only a leading `"` or `'` quotes a word, and only ASCII whitespace separates words.
 pub(crate) fn etcdctl_words(line: &str) -> Result<Vec<Vec<u8>>, String> {
     split(line, |text| {
         if text.starts_with(['"', '\'']) {
@@ -63,7 +63,7 @@ pub(crate) fn etcdctl_words(line: &str) -> Result<Vec<Vec<u8>>, String> {
     })
 }
 
-/// `first` splits the first word off a text that does not begin with an ASCII blank.
+/// Splits a line using `first`, which parses one word from text without leading ASCII whitespace.
 fn split(
     line: &str,
     first: impl Fn(&str) -> Result<(Vec<u8>, &str), String>,
@@ -78,11 +78,11 @@ fn split(
     Ok(words)
 }
 
-/// The first word of a text, and the rest. Without quotes it reaches to `end`, or to the next blank if there is none; after quotes
-/// one of the two must follow.
+/// Returns the first word and the remaining text. An unquoted word ends at `end`, or at whitespace if `end` is `None`.
+/// A quoted word must be followed by one of these delimiters.
 ///
 /// # Errors
-/// The first ambiguous quote or escape.
+/// Fails at the first ambiguous quote or escape.
 pub fn word(text: &str, end: Option<char>) -> Result<(Vec<u8>, &str), String> {
     let text = text.trim_start();
     if let Some(quote) = opened(text) {
@@ -117,7 +117,7 @@ fn opened(text: &str) -> Option<&'static Quote> {
     QUOTES.iter().find(|quote| quote.opens == first)
 }
 
-/// The text between the first quote and the one that closes it, and the rest.
+/// Parses a quoted string and returns its contents and the remaining text.
 fn quoted<'a>(text: &'a str, quote: &Quote) -> Result<(Vec<u8>, &'a str), String> {
     let mut word = Vec::new();
     let mut rest = &text[quote.opens.len_utf8()..];
@@ -137,7 +137,7 @@ fn quoted<'a>(text: &'a str, quote: &Quote) -> Result<(Vec<u8>, &'a str), String
     ))
 }
 
-/// Reads an escape after the backslash, as Go does; returns the rest.
+/// Parses the Go-style escape sequence after a backslash and returns the remaining text.
 fn escape<'a>(text: &'a str, word: &mut Vec<u8>) -> Result<&'a str, String> {
     let letter = text.chars().next().unwrap_or_default();
     let rest = text.get(letter.len_utf8()..).unwrap_or_default();
@@ -242,7 +242,7 @@ mod tests {
         assert_eq!(words, Ok(vec!["a \\n".into(), "b \n".into(), Vec::new()]));
     }
 
-    /// As Go's strconv.Unquote, which etcdctl uses.
+    /// Escapes follow Go's `strconv.Unquote`, which etcdctl uses.
     #[test]
     fn parses_escapes() {
         let read = |text: &str| words(text).unwrap().concat();

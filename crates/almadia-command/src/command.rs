@@ -1,6 +1,6 @@
 //! Defines the commands and encodes them as protobuf, so that newer members can add fields.
 //!
-//! A command contains the client's request after validation, and everything needed to apply it: the result depends only on the log.
+//! A command contains the validated request and all inputs for applying it, so the result depends only on the log.
 
 use crate::auth::{Actor, AuthChange};
 use crate::import::Import;
@@ -44,7 +44,7 @@ pub enum Kind {
     /// Revoke a lease and delete its keys.
     #[prost(message, tag = "6")]
     LeaseRevoke(LeaseRevoke),
-    /// Store the remaining time of leases.
+    /// Persist the remaining TTLs of leases.
     #[prost(message, tag = "7")]
     LeaseCheckpoint(LeaseCheckpoint),
     /// Change users, roles, or whether auth is enabled.
@@ -129,7 +129,7 @@ pub struct DeleteRange {
     /// First key, never empty.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// Empty: only `key`. One zero byte: from `key` on. Otherwise the first key after the range.
+    /// Exclusive end of the range. An empty value selects only `key`, and `\0` selects all keys >= `key`.
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: Bytes,
     /// Return the deleted records.
@@ -137,7 +137,7 @@ pub struct DeleteRange {
     pub prev_kv: bool,
 }
 
-/// Read the keys of a range, alone or inside a transaction. The fields are etcd's.
+/// Read a range of keys, standalone or in a transaction. The fields match etcd's `RangeRequest`.
 #[derive(Clone, PartialEq, Message)]
 pub struct Range {
     /// First key, never empty.
@@ -149,10 +149,10 @@ pub struct Range {
     /// Maximum number of records; 0 or below means no limit.
     #[prost(int64, tag = "3")]
     pub limit: i64,
-    /// The revision to read at; 0 means the current state, outside a transaction also any number below 0.
+    /// The revision to read at, or 0 for the latest. Outside a transaction, negative values also mean the latest.
     #[prost(int64, tag = "4")]
     pub revision: i64,
-    /// The sort order; an unknown number means no order.
+    /// The sort order. An unknown value disables sorting.
     #[prost(enumeration = "SortOrder", tag = "5")]
     pub sort_order: i32,
     /// The field to sort by.
@@ -248,7 +248,7 @@ pub enum OperationKind {
 /// One condition of a transaction, on a key or on every key of a range.
 #[derive(Clone, PartialEq, Message)]
 pub struct Compare {
-    /// The required relation between current and expected; an unknown number always succeeds (as in etcd).
+    /// The comparison operator. With an unknown value the compare always succeeds, as in etcd.
     #[prost(enumeration = "CompareResult", tag = "1")]
     pub result: i32,
     /// Start of the key range.
@@ -262,7 +262,7 @@ pub struct Compare {
     pub target: Option<CompareTarget>,
 }
 
-/// The required result of a compare.
+/// The comparison operator of a compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum CompareResult {
@@ -276,7 +276,7 @@ pub enum CompareResult {
     NotEqual = 3,
 }
 
-/// The compared field, with the expected number or value. Absent: an unknown target, which compares 0 with 0 (as in etcd).
+/// The field to compare and its expected value. An unknown target is omitted and compares 0 with 0, as in etcd.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum CompareTarget {
     /// The key's version, or 0 for a missing key.
@@ -321,10 +321,10 @@ pub struct AlarmChange {
     pub kind: i32,
 }
 
-/// Prepare or cancel a downgrade. Only stored and shown, it has no other effect.
+/// Enable or cancel a downgrade. The target version is stored and reported, but has no other effect.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct DowngradeChange {
-    /// The target version, as `3.6.0`; empty to cancel.
+    /// The target version, such as `3.6.0`, or empty to cancel the downgrade.
     #[prost(string, tag = "1")]
     pub target: String,
 }

@@ -4,16 +4,16 @@ use bytes::Bytes;
 use prost::Message;
 use std::fmt;
 
-/// The replicated version that decides which contents the log and the store's files may have. It never decreases.
+/// The replicated version that gates the features allowed in the log and the store's files. It never decreases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterVersion(pub u32);
 
 impl ClusterVersion {
-    /// The version of a cluster that has never raised it. Every release can read its contents.
+    /// The initial version of every cluster. All releases can read data written at this version.
     pub const INITIAL: Self = Self(2);
     /// Adds the time and author of revisions, the journal, and quotas.
     pub const HISTORY: Self = Self(3);
-    /// Lets small overwrites exceed a quota of bytes by a bounded allowance.
+    /// Lets small overwrites exceed a byte quota by a bounded amount.
     pub const QUOTA_ALLOWANCE: Self = Self(4);
     /// The highest version that this release supports.
     pub const LATEST: Self = Self::QUOTA_ALLOWANCE;
@@ -59,10 +59,10 @@ pub enum ControlKind {
     /// Deletes the quota of a prefix.
     #[prost(bytes = "bytes", tag = "3")]
     DeleteQuota(Bytes),
-    /// Announces a membership change, whose own log entry has no time and no author.
+    /// Records the timestamp and author of the next membership change, whose own log entry has neither.
     #[prost(message, tag = "4")]
     AnnounceMembership(MembershipAnnouncement),
-    /// Only advances the log time, so that no later change has an earlier time than this entry.
+    /// A no-op that advances the log time, so that no later change gets an earlier timestamp.
     #[prost(message, tag = "5")]
     AdvanceTime(()),
     /// Sets several quotas at once. It has no effect if a quota has ever been set.
@@ -70,7 +70,7 @@ pub enum ControlKind {
     InitialQuotas(QuotaList),
 }
 
-/// Precedes a membership change in the log, and gives it a time and an author.
+/// A log entry that records the timestamp and author of the membership change that follows it.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[non_exhaustive]
 pub struct MembershipAnnouncement {
@@ -101,7 +101,7 @@ pub struct Quota {
     /// Maximum number of live keys. Enforced when a command is applied.
     #[prost(uint64, optional, tag = "3")]
     pub keys: Option<u64>,
-    /// A [`Priority`]; if absent, that of the enclosing prefix. Used before a command is proposed.
+    /// A [`Priority`], inherited from the parent prefix if absent. Used before a command is proposed.
     #[prost(enumeration = "Priority", optional, tag = "4")]
     pub priority: Option<i32>,
     /// Maximum rate of writes. Enforced before a command is proposed.

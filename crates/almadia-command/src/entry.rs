@@ -1,7 +1,7 @@
 //! Defines a complete log entry: a command or a control command, with time and author.
 //!
-//! The time and the author are further protobuf fields after those of the [`Command`], so a release that does not know
-//! them decodes the same command. Only a [`Control`] requires [`ClusterVersion::HISTORY`].
+//! The timestamp and author are extra protobuf fields after those of the [`Command`], so earlier releases ignore them
+//! and decode the same command. Only a [`Control`] requires [`ClusterVersion::HISTORY`].
 
 use crate::command::{Command, DecodeError};
 use crate::control::{ClusterVersion, Control, ControlKind};
@@ -21,7 +21,7 @@ pub struct Entry {
     pub command: Command,
     /// A command that has no counterpart in etcd.
     pub control: Option<Control>,
-    /// The proposer's reading of the cluster clock, in milliseconds since 1970; 0 if it had none.
+    /// The cluster time at the proposer, in milliseconds since the Unix epoch, or 0 if unavailable.
     pub time_ms: u64,
     /// An encoded [`Author`]; empty if unknown. It stays encoded because the store copies it to the revision.
     pub author: Bytes,
@@ -42,7 +42,7 @@ impl Entry {
     /// Decodes an entry of this or an earlier release. Keys and values are slices of `bytes`, not copies.
     ///
     /// # Errors
-    /// [`DecodeError`] for corrupt bytes or a command of a newer release; never panics, whatever the bytes.
+    /// [`DecodeError`] for corrupt bytes or a command from a newer release. Never panics.
     pub fn decode_bytes(bytes: Bytes) -> Result<Self, DecodeError> {
         let entry = Self::decode(bytes)?;
         let is_control = match entry.control.as_ref().and_then(|control| control.kind.as_ref()) {
@@ -55,7 +55,7 @@ impl Entry {
         Ok(entry)
     }
 
-    /// The bytes that set the time when they are appended to an encoded entry.
+    /// Encodes the timestamp field, to be appended to an encoded entry.
     pub(crate) fn time_field(time_ms: u64) -> [u8; 9] {
         let mut field = [0; 9];
         encoding::fixed64::encode(TIME_TAG, &time_ms, &mut &mut field[..]);
@@ -127,7 +127,7 @@ impl Message for Entry {
     }
 }
 
-/// The client or the cause behind a change. `almadia.v1.Author` has the same encoding.
+/// The client or internal cause that made a change. Wire-compatible with `almadia.v1.Author`.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[non_exhaustive]
 pub struct Author {
@@ -137,7 +137,7 @@ pub struct Author {
     /// The common name of the client's certificate, if the request had no user.
     #[prost(string, tag = "2")]
     pub certificate: String,
-    /// The client's address and port, as the member saw them.
+    /// The remote address and port of the client's connection.
     #[prost(string, tag = "3")]
     pub address: String,
     /// A [`Cause`].
@@ -146,7 +146,7 @@ pub struct Author {
 }
 
 impl Author {
-    /// The author of a client's request. Any of the three may be empty.
+    /// Creates the author of a client request. Any argument may be empty.
     pub fn client(user: &str, certificate: &str, address: &str) -> Self {
         Self {
             user: user.to_owned(),

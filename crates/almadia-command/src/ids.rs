@@ -55,7 +55,7 @@ number!(
     LogIndex(u64)
 );
 number!(
-    /// The store's revision, as in etcd: an empty store is at 1, the first write makes 2.
+    /// The store's revision. As in etcd, an empty store is at revision 1 and the first write creates revision 2.
     Revision(i64)
 );
 number!(
@@ -75,7 +75,7 @@ decimal!(Term, LogIndex, Revision);
 hexadecimal!(MemberId, ClusterId, LeaseId);
 
 impl LogIndex {
-    /// The next position.
+    /// Returns the next log index.
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
@@ -87,7 +87,7 @@ impl LogIndex {
 pub struct GroupId(pub [u8; 16]);
 
 impl fmt::Display for GroupId {
-    /// The usual form of a UUID: 8-4-4-4-12 hexadecimal digits.
+    /// Formats the ID as a hyphenated UUID (8-4-4-4-12 hexadecimal digits).
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, byte) in self.0.iter().enumerate() {
             if matches!(position, 4 | 6 | 8 | 10) {

@@ -9,7 +9,7 @@ use std::fmt;
 #[derive(Clone, PartialEq, Eq, Message)]
 #[prost(skip_debug)]
 pub struct Import {
-    /// The id of the cluster that the data comes from.
+    /// ID of the source cluster.
     #[prost(fixed64, tag = "1")]
     pub source: u64,
     /// Random ID that the client generates at each start.
@@ -18,7 +18,7 @@ pub struct Import {
     /// Sequence number of this step. Step 0 has no data and fences off earlier importers.
     #[prost(uint64, tag = "3")]
     pub step: u64,
-    /// The next bytes of an [`ImportBatch`]: one revision may be larger than a log entry.
+    /// The next chunk of an encoded [`ImportBatch`], which is split because a revision may not fit in one entry.
     #[prost(bytes = "bytes", tag = "4")]
     pub part: Bytes,
     /// Whether this part completes the batch, which is then applied.
@@ -36,16 +36,16 @@ impl fmt::Debug for Import {
     }
 }
 
-/// Whole revisions of the source, applied together or not at all.
+/// A batch of complete revisions from the source cluster, applied atomically.
 #[derive(Clone, PartialEq, Message)]
 pub struct ImportBatch {
-    /// The records in order of change, all newer than the store's revision.
+    /// The records in revision order, all newer than the store's revision.
     #[prost(message, repeated, tag = "1")]
     pub records: Vec<ImportedRecord>,
-    /// The store's revision afterwards.
+    /// The store's revision after the batch is applied.
     #[prost(int64, tag = "2")]
     pub revision: i64,
-    /// The source's compacted revision: up to it, records may be missing.
+    /// The source's compacted revision. Records up to this revision may be missing.
     #[prost(int64, tag = "3")]
     pub compacted: i64,
     /// Replaces all users and roles.
@@ -65,7 +65,7 @@ pub struct ImportedRecord {
     /// Position of the record within its revision.
     #[prost(uint32, tag = "1")]
     pub sub: u32,
-    /// The `mvccpb.KeyValue` of its watch event.
+    /// The record, encoded as the `mvccpb.KeyValue` of its watch event.
     #[prost(bytes = "bytes", tag = "2")]
     pub encoded: Bytes,
 }

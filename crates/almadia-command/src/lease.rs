@@ -1,6 +1,6 @@
 //! Defines the lease commands, as log entries.
 //!
-//! The leader measures time and writes the remaining time here; applying reads no clock.
+//! The leader tracks expiry and records the remaining TTLs in these commands, so applying them needs no clock.
 
 use prost::Message;
 
@@ -31,7 +31,7 @@ pub struct LeaseRevoke {
     pub granted: u64,
 }
 
-/// Store the remaining time of leases, so that a new leader does not start from the full TTL.
+/// Persist the remaining TTLs of leases, so that a new leader does not reset them.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LeaseCheckpoint {
     /// The leases; unknown ones are skipped.

@@ -1,10 +1,10 @@
-//! Defines everything that a log entry can contain, as types and as bytes.
+//! Defines the contents of log entries and their encoding.
 //!
-//! Every member applies a [`Command`] in the same way. It travels inside a [`Proposal`], which names the member that proposed it, so that
-//! this member finds the outcome when it applies the entry. It also carries the checksum that protects the bytes from the proposer over the
-//! network to every disk.
+//! Every member applies a [`Command`] deterministically. Each command is wrapped in a [`Proposal`], which identifies
+//! the proposer so that it can match the outcome to its request. The proposal also carries an end-to-end checksum,
+//! which protects it on the network and on every disk.
 //!
-//! Released bytes never change their meaning: fields may be added, never reused.
+//! The encoding is stable across releases: fields may be added, but field numbers are never reused.
 
 mod auth;
 mod command;

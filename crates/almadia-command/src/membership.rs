@@ -55,7 +55,7 @@ pub struct WireMembership {
     pub members: Vec<WireMember>,
 }
 
-/// A membership with the position of its entry, as manifests carry it.
+/// A membership and its log position, as stored in manifests.
 #[derive(Clone, PartialEq, Message)]
 #[doc(hidden)]
 pub struct WireStored {

@@ -42,7 +42,7 @@ macro_rules! bugs {
 
 bugs! {
     released {
-        /// The log reports a group as durable once it is written (etcd#14370).
+        /// The WAL reports a batch as durable after the write but before the sync (etcd#14370).
         AckBeforeSync = "ack-before-sync",
         /// The log never syncs.
         SkipSync = "skip-sync",
@@ -64,11 +64,11 @@ bugs! {
         VoteForgotten = "vote-forgotten",
         /// A follower acknowledges entries that are not durable.
         AppendBeforeSync = "append-before-sync",
-        /// After a restart the whole log counts as committed.
+        /// After a restart, all log entries are treated as committed.
         CommittedHintAhead = "committed-hint-ahead",
         /// Every vote is granted (openraft#1220).
         VoteAlwaysGranted = "vote-always-granted",
-        /// A follower accepts entries that do not follow its log (openraft#1802).
+        /// A follower accepts entries that fail the log consistency check (openraft#1802).
         ConflictAsSuccess = "conflict-as-success",
         /// The leader confirms reads without asking its peers (etcd#741, #20418).
         ReadUnconfirmed = "read-unconfirmed",
@@ -92,17 +92,17 @@ bugs! {
         ChecksumIgnored = "checksum-ignored",
         /// A restored store has no leases (etcd#13514).
         RestoreForgetsLeases = "restore-forgets-leases",
-        /// A restored store starts with a new hash.
+        /// The state hash is reset when a store is restored.
         RestoreForgetsHash = "restore-forgets-hash",
         /// A proposal with an unknown outcome is proposed again (etcd#14890).
         RetryUnknown = "retry-unknown",
         /// A time-out is reported as a rejection (etcd#18424).
         TimeoutAsRefusal = "timeout-as-refusal",
-        /// A member uses the same tickets again after a restart.
+        /// A member reuses proposal tickets after a restart.
         TicketsRepeat = "tickets-repeat",
         /// Expired leases are revoked without checking that this member still leads (etcd#15247).
         RevokeUnconfirmed = "revoke-unconfirmed",
-        /// A follower measures the time of leases too, and revokes those that it considers expired.
+        /// Followers also track lease expiry and revoke the leases that they consider expired.
         FollowerExpires = "follower-expires",
         /// Leases are kept alive without checking that this member still leads.
         KeepAliveUnconfirmed = "keep-alive-unconfirmed",
@@ -114,19 +114,19 @@ bugs! {
         RestoreForgetsUsers = "restore-forgets-users",
         /// A put inside a transaction may name a lease that does not exist.
         TxnIgnoresLease = "txn-ignores-lease",
-        /// Leases expire after half their time.
+        /// Leases expire after half their TTL.
         LeaseTooShort = "lease-too-short",
-        /// Leases last three times as long.
+        /// Leases expire after three times their TTL.
         LeaseTooLong = "lease-too-long",
-        /// A member's id is derived from its name: after its data is wiped it has its old id.
+        /// Member IDs are derived from names, so a member whose data was wiped reuses its old ID.
         IdReused = "id-reused",
         /// A member bootstraps a cluster without a response from all others.
         FoundsAlone = "founds-alone",
         /// Bootstrap queries only the initial members, not the others within the target size.
         WitnessesUnasked = "witnesses-unasked",
-        /// An id is given to any member with the right address, also to a second data directory.
+        /// Member IDs are assigned by address alone, so two data directories can get the same ID.
         IdGivenByAddress = "id-given-by-address",
-        /// A replacement gets its vote and the dead member loses it in one step, without joint consensus.
+        /// A replacement is promoted and the failed voter is demoted in one step, without joint consensus.
         SwapNotJoint = "swap-not-joint",
         /// When several members leave, one entry removes two voters.
         ShrinksAtOnce = "shrinks-at-once",
@@ -136,33 +136,33 @@ bugs! {
         NamesakeNotAwaited = "namesake-not-awaited",
         /// A leaving member is removed before its clients' requests are complete.
         ClientsCutOff = "clients-cut-off",
-        /// A replaced member stays in the list.
+        /// A replaced member is never removed from the membership.
         DeadStays = "dead-stays",
-        /// No member learns that it was removed.
+        /// Removed members are not notified of their removal.
         RemovedNotTold = "removed-not-told",
         /// A member that has left permanently keeps its data and rejoins with the same identity.
         RetiresNothing = "retires-nothing",
-        /// A store without its log gets a new, empty one.
+        /// A missing WAL is replaced with an empty one although the store has data.
         LostLogIgnored = "lost-log-ignored",
         /// A member that has drained its clients does not notice that the scale-down was cancelled.
         ScaleDownNeverCancelled = "scale-down-never-cancelled",
-        /// Progress is sent ahead of events (etcd#15220).
+        /// A progress notification is sent before the events that it covers (etcd#15220).
         ProgressAhead = "progress-ahead",
-        /// A full inbox drops events (etcd#17529).
+        /// Events are dropped when a watcher's queue is full (etcd#17529).
         WatchDrops = "watch-drops",
-        /// A watcher that becomes live receives its last event again (etcd#17247).
+        /// A watcher receives a duplicate of its last event when it catches up (etcd#17247).
         WatchTwice = "watch-twice",
         /// A watcher that has caught up after a snapshot receives no more events and no error.
         WatchStaysBehind = "watch-stays-behind",
         /// A watch from a future revision receives earlier events (etcd#20221).
         WatchFuture = "watch-future",
-        /// A watch continues across a snapshot as if it had missed no event (etcd#15271).
+        /// A watch silently skips the events covered by an installed snapshot (etcd#15271).
         WatchOverSnapshot = "watch-over-snapshot",
-        /// A live watcher that asked for previous versions receives none.
+        /// A synced watcher that requested `prev_kv` does not receive it.
         PrevForgotten = "prev-forgotten",
         /// Compaction drops the tombstone of the compacted revision (etcd#18089).
         TombstoneDropped = "tombstone-dropped",
-        /// Compaction drops records that no checkpoint holds.
+        /// Compaction drops records that have not been checkpointed.
         CompactsUnsaved = "compacts-unsaved",
         /// A read in a transaction sees compacted revisions that this member has not dropped yet (etcd#18667).
         TxnReadsLeftovers = "txn-reads-leftovers",
@@ -194,33 +194,34 @@ bugs! {
         FullLeaderStays = "full-leader-stays",
         /// A slow disk counts as stalled even when all disks are as slow.
         StallJudgedAlone = "stall-judged-alone",
-        /// The commit of the last entries is stored only with the next ones: after a restart without a quorum they are not applied.
+        /// The commit index is persisted only with the next append, so a restart without a quorum leaves entries
+        /// unapplied.
         LastCommitForgotten = "last-commit-forgotten",
         /// A member without a quorum reports its snapshot as complete.
         SnapshotClaimedComplete = "snapshot-claimed-complete",
-        /// A forced new cluster drops the entries whose commit the survivor had not learnt.
+        /// Forcing a new cluster drops the entries after the surviving member's commit index.
         RecoveryDropsTail = "recovery-drops-tail",
         /// A deleted key still counts towards its quota.
         QuotaIgnoresDeletes = "quota-ignores-deletes",
-        /// Each put of a transaction is compared with the quota alone, not together with the others.
+        /// The puts of a transaction are checked against the quota individually instead of cumulatively.
         QuotaChecksPutsAlone = "quota-checks-puts-alone",
         /// A member takes the time from its own wall clock, without comparing it with the others.
         OwnClockTrusted = "own-clock-trusted",
-        /// The log time is that of the last entry, even if an earlier entry had a later one.
+        /// The log time follows the last entry's timestamp, even if that moves it backwards.
         LogTimeGoesBack = "log-time-goes-back",
-        /// The leader raises the cluster version although a member holds it back.
+        /// The leader raises the cluster version although a member does not accept the new version.
         VersionRaisedEarly = "version-raised-early",
         /// The time and author of a revision are not written to segments.
         ProvenanceNotSaved = "provenance-not-saved",
-        /// A member that is joining authorizes requests by its empty store, in which authentication is disabled.
+        /// A joining member authorizes requests against its empty store, in which authentication is disabled.
         JoiningMemberOpen = "joining-member-open",
-        /// The thread that applies a batch is chosen by the number of entries, whatever they cost.
+        /// The apply thread for a batch is chosen by entry count, ignoring the cost of the entries.
         CostlyApplyOnRaftThread = "costly-apply-on-raft-thread",
         /// A leader that has stopped applying counts as healthy.
         ApplyStallIgnored = "apply-stall-ignored",
-        /// Lease time also passes while the leader cannot serve renewals.
+        /// Lease TTLs keep counting down while the leader cannot serve renewals.
         LeaseTimePassesInOutage = "lease-time-passes-in-outage",
-        /// A leader holds the view of its election for its whole term.
+        /// A leader pins the view from the time of its election for its whole term.
         LeaderPinsView = "leader-pins-view",
         /// A follower that does not acknowledge its entries keeps the leader from purging them.
         FollowerPinsLog = "follower-pins-log",
@@ -228,7 +229,7 @@ bugs! {
         SnapshotFilesKept = "snapshot-files-kept",
         /// Applied proposals stay in the table of pending proposals.
         AppliedProposalsKept = "applied-proposals-kept",
-        /// A member that gets no heartbeat proposes without a time, although its leader has one.
+        /// Without a heartbeat, a member proposes without a timestamp instead of waiting for the leader's time.
         TimeNotAwaited = "time-not-awaited",
     }
 }

@@ -21,7 +21,7 @@ impl Ticket {
     }
 }
 
-/// A command with its proposer, as the bytes of one log entry.
+/// An encoded log entry payload: a command and the identity of its proposer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
     bytes: Bytes,
@@ -45,7 +45,7 @@ pub enum ProposalError {
 }
 
 impl Proposal {
-    /// Wraps an encoded command. Copies it once, so that a proposal in the log never keeps a client's receive buffer in memory.
+    /// Wraps an encoded command. The command is copied so that the log never pins a client's receive buffer.
     pub fn new(origin: MemberId, ticket: Ticket, command: &[u8]) -> Self {
         Self::concatenate(origin, ticket, command, &[])
     }
@@ -84,7 +84,7 @@ impl Proposal {
         Ok(proposal)
     }
 
-    /// Takes bytes that are already known to match `checksum`, without reading them.
+    /// Wraps bytes that are already known to match `checksum`, without verifying them again.
     ///
     /// # Errors
     /// [`ProposalError::Short`].

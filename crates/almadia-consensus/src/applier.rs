@@ -22,7 +22,7 @@ use tokio::time::Instant;
 /// Maximum [cost](Store::cost) of a batch applied on the Raft thread: about a millisecond, with no disk reads.
 const RAFT_THREAD_COST_MAX: u64 = 256;
 
-/// The [cost](Store::cost) of a write in a transaction with one comparison, as Kubernetes sends it.
+/// The [cost](Store::cost) of a typical Kubernetes write: a transaction with one compare.
 const COST_PER_WRITE: u64 = 4;
 
 /// Retry interval for a command that needs a corrupt block.
@@ -91,7 +91,7 @@ pub(crate) struct PendingBatch {
 }
 
 impl PendingBatch {
-    /// `entries` must not be empty.
+    /// Creates a batch from `entries`, which must not be empty.
     pub(crate) fn new(entries: Vec<RaftEntry>) -> Self {
         Self {
             entries,
@@ -106,7 +106,7 @@ impl PendingBatch {
     }
 }
 
-/// The only writer of the store.
+/// Applies committed entries. It is the store's only writer.
 pub(crate) struct Applier {
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) pace: Option<ApplyPace>,
@@ -191,7 +191,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Drops a slice of compacted versions and publishes the view. Returns true if more remain.
+    /// Drops a bounded number of compacted versions and publishes the view. Returns true if more remain.
     pub(crate) fn compact_slice(&mut self, revisions_max: usize) -> bool {
         let more = self.store.compact_slice(revisions_max);
         self.store.publish();
@@ -208,7 +208,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Retries while a value is unreadable: the member repairs the segment meanwhile. Only a planted bug gives `None`.
+    /// Applies a command, retrying until any corrupt segment is repaired. Returns `None` only with a planted bug.
     async fn apply_command(
         &mut self,
         (index, term): (LogIndex, Term),
@@ -246,7 +246,7 @@ mod tests {
     use crate::settings::Settings;
     use almadia_command::{Compact, Kind, Put};
 
-    /// The obsolete versions that a batch of this size drops after a large compaction.
+    /// Returns the number of compacted versions swept by a batch of this size after a large compaction.
     async fn dropped_by(entries: u64) -> u64 {
         let puts = (0..4000).map(|number| {
             Kind::Put(Put {

@@ -10,7 +10,7 @@ const WRITES_MIN: usize = 4;
 /// Number of concurrent writes at which the full delay applies.
 const WRITES_FULL: usize = 16;
 
-/// The value of `--max-batch-delay`. It applies once on a write's member, and once on the leader.
+/// The value of `--max-batch-delay`. It applies once on the proposing member and once on the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BatchDelay(Duration);
@@ -25,12 +25,12 @@ impl BatchDelay {
     /// The maximum delay. A longer one saves no further CPU time.
     pub const MAX: Duration = Duration::from_millis(50);
 
-    /// Zero disables waiting. `None` above [`BatchDelay::MAX`].
+    /// Creates a delay, or returns `None` if it exceeds [`BatchDelay::MAX`]. Zero disables the delay.
     pub fn new(delay_max: Duration) -> Option<Self> {
         (delay_max <= Self::MAX).then_some(Self(delay_max))
     }
 
-    /// The longest wait for a member that has this many concurrent writes.
+    /// Returns the maximum delay for a member with `count` concurrent writes.
     pub fn for_writes(self, count: usize) -> Duration {
         match count {
             ..WRITES_MIN => Duration::ZERO,

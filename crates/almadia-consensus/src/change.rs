@@ -1,4 +1,4 @@
-//! Proposes membership changes, conditional on the membership on which they were decided.
+//! Proposes membership changes that apply only if the membership is unchanged since it was read.
 //!
 //! The caller chooses the change. openraft rejects it while the previous change is uncommitted, or before the leader
 //! has committed an entry of its own term. Majorities always overlap, because voters change one at a time or through
@@ -41,11 +41,11 @@ pub struct MemberProgress {
     pub member: ClusterMember,
     /// Highest index known to match the leader's log.
     pub matched: Option<LogIndex>,
-    /// The time since its last response to the leader; `None` when it never responded. Zero for the leader itself.
+    /// Time since the member last responded to the leader, or `None` if it never has. Zero for the leader itself.
     pub silent_for: Option<Duration>,
 }
 
-/// A membership entry as it was applied.
+/// An applied membership entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedMembership {
     /// Index of the entry. The bootstrap membership has the lowest.
@@ -84,7 +84,7 @@ pub enum ChangeError {
     /// This member is not, or no longer, the leader. The change may still be applied.
     #[error("this member is not the leader, or lost leadership during the membership change")]
     NotLeader,
-    /// Nothing was written: another change came before it, or is in progress. Read the membership again and retry.
+    /// The change conflicted with another one and was not appended. Read the membership again and retry.
     #[error("another membership change is in progress; retry later: {0}")]
     Again(String),
     /// Consensus has stopped.
@@ -196,7 +196,7 @@ pub(crate) async fn propose(
     }
 }
 
-/// Appends the entry that gives the next membership entry a time and an author, if the cluster version allows it.
+/// Appends an entry with the timestamp and author of the next membership change, if the cluster version allows it.
 async fn announce(
     handle: &RaftHandle,
     author: Bytes,

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
 const FIRST_ROUND_INTERVAL: Duration = Duration::from_millis(10);
 
-/// If the clocks disagree, a leader without a time waits this long for the remaining voters.
+/// Maximum wait for the remaining voters if the clocks disagree and the cluster clock is not set yet.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Compares the voters' clocks whenever this member leads, until consensus ends.
@@ -42,7 +42,7 @@ pub(crate) async fn run(handle: RaftHandle, ticker: Ticker) {
     }
 }
 
-/// Runs one round; true if the clock has a time afterwards.
+/// Runs one synchronization round and returns whether the cluster clock is set.
 fn compare_clocks(handle: &RaftHandle, rules: &mut ClockRules, term: Term, is_overdue: bool) -> bool {
     let (clock, anchor, view) = (handle.clock(), handle.clock().anchor(), handle.view());
     let membership = handle.raft.metrics().borrow_watched().membership_config.clone();

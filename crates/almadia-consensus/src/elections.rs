@@ -29,7 +29,7 @@ pub struct RestartVoteDelay {
 }
 
 impl RestartVoteDelay {
-    /// Creates the delay. It applies only if the member has voted before; otherwise it never responded to a leader.
+    /// Creates the delay. It is skipped if the member has never voted, and so has never responded to a leader.
     pub fn after_start(voted: Option<almadia_wal::Vote>, now: Instant, election_max: Duration) -> Self {
         Self {
             until: voted.map(|_| now + election_max),
@@ -44,8 +44,8 @@ impl RestartVoteDelay {
     }
 }
 
-/// Lets this member campaign when its delay is over. A member that is the only voter, and has voted for no other, need not wait:
-/// it cannot have responded to another leader.
+/// Enables campaigning once the restart delay has elapsed. A sole voter that has not voted for another member skips the
+/// delay, because it cannot have responded to another leader.
 pub fn campaign_after(raft: &Raft, own: MemberId, voted: Option<almadia_wal::Vote>, delay: RestartVoteDelay) {
     if delay.until.is_none() {
         raft.runtime_config().elect(true);
@@ -78,9 +78,9 @@ async fn is_only_voter(mut metrics: MetricsReceiver, own: MemberId) {
 
 /// Campaigns early if `peer`, which has just closed its control connection, was the leader.
 ///
-/// A silent leader may only be slow, so a follower waits for the lease and then for its election timeout. The kernel of a process
-/// that has ended closes its connections at once: then only the lease must be waited for. Pre-votes are still required, so a
-/// connection that broke for another reason unseats no leader.
+/// An unresponsive leader may only be slow, so a follower normally waits for the lease plus its election timeout. When
+/// a process exits, the kernel closes its connections immediately, so waiting for the lease is enough. Pre-votes are
+/// still required, so a connection that broke for another reason does not disrupt a healthy leader.
 pub async fn campaign_after_leader_exit(
     peer: MemberId,
     raft: Raft,
@@ -106,12 +106,12 @@ pub async fn campaign_after_leader_exit(
     }
 }
 
-/// The term in which this peer leads, as far as this member knows.
+/// Returns the current term if `peer` is the known leader.
 fn led_by(peer: MemberId, metrics: &RaftMetrics<Types>) -> Option<u64> {
     (metrics.current_leader == Some(peer.0)).then_some(metrics.current_term)
 }
 
-/// The number of voters that campaign before this member when `leader` has exited; `None` if this member does not vote.
+/// Returns how many voters campaign before this member after `leader` exits, or `None` if it is not a voter.
 fn campaign_rank(leader: MemberId, metrics: &RaftMetrics<Types>) -> Option<u32> {
     let mut others = metrics.membership_config.voter_ids().filter(|id| *id != leader.0);
     others

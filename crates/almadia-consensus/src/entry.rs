@@ -27,7 +27,7 @@ pub fn to_entry(entry: &RaftEntry) -> almadia_wal::Entry {
     }
 }
 
-/// The reverse of [`to_entry`], for entries from a peer.
+/// Converts an entry received from a peer to an openraft entry. Inverse of [`to_entry`].
 ///
 /// # Errors
 /// When the bytes do not match their checksum or cannot be decoded.

@@ -1,9 +1,9 @@
 //! Combines the batches of all members into one append on the leader.
 //!
-//! A round of replication costs every member a sync and a dozen wake-ups, however few entries it has. The leader
-//! therefore holds a batch until the other busy members have sent theirs. They then learn their outcomes together, and
-//! send their next batches together, so the wait is usually short. A member is busy if its batches keep their size, as
-//! those of clients that write in a loop do. Without busy members nothing waits.
+//! A replication round costs every member a sync and about a dozen wake-ups, regardless of its size. The leader
+//! therefore delays a batch until the other busy members have sent theirs. These members then receive their outcomes
+//! and send their next batches at the same time, so the delay is usually short. A member is busy if its batch size is
+//! stable, as with closed-loop clients. There is no delay if no member is busy.
 
 use crate::batch_delay::BatchDelay;
 use crate::error::{ConsensusStopped, ended};
@@ -19,26 +19,26 @@ use tokio::time::Instant;
 /// Maximum number of batches that wait to join a group; further callers wait.
 const QUEUED_BATCHES_MAX: usize = 8;
 
-/// A group of this size is appended at once: its entries cost far more than its round.
+/// A group of this size is appended immediately, because the per-round overhead is then negligible.
 const FULL_BYTES: usize = 256 * 1024;
 
 /// Minimum cost of a proposal, expressed in bytes.
 const PROPOSAL_BYTES_MIN: usize = 1024;
 
-/// After a pause of this length, no member counts as busy.
+/// Idle time after which no member is considered busy.
 const BUSY_FOR: Duration = Duration::from_millis(50);
 
-/// A member is busy once this many of its batches have had about the size of the previous one.
+/// Number of similarly sized batches after which a member is considered busy.
 const REPEATS_MIN: u32 = 3;
 
-/// Proposals of one member for the leader of `term`.
+/// A batch of proposals from one member, addressed to the leader of `term`.
 pub(crate) struct ProposalBatch {
     pub(crate) proposals: Vec<Proposal>,
     pub(crate) term: Term,
     pub(crate) rejections: Arc<dyn RejectionSink>,
 }
 
-/// Queues batches for the log, and keeps their order. Cheap to clone; the task ends with the last clone.
+/// An ordered queue of batches to append. Cheap to clone; its task exits when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct GroupCommit {
     tx: mpsc::Sender<ProposalBatch>,
@@ -104,7 +104,7 @@ struct GroupRule {
     present: BTreeMap<MemberId, usize>,
     /// Proposal counts of the members that were in the previous group but are missing from this one.
     awaited: BTreeMap<MemberId, usize>,
-    /// The size of each member's last batch, and how often it has been repeated.
+    /// The size of each member's last batch, and a count of its recent batches of similar size.
     repeats: BTreeMap<MemberId, (usize, u32)>,
     bytes: usize,
 }
@@ -120,7 +120,7 @@ impl GroupRule {
         }
     }
 
-    /// Begins a group, `pause` after the end of the previous one.
+    /// Starts a new group. `pause` is the time since the previous group ended.
     fn begin(&mut self, pause: Duration) {
         (self.awaited, self.bytes) = (std::mem::take(&mut self.present), 0);
         if pause >= BUSY_FOR {
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
     use almadia_command::Ticket;
 
-    /// Runs a group of batches, each given by its member and its size. Returns the wait in milliseconds after each.
+    /// Adds `(member, size)` batches to a new group and returns the delay in milliseconds after each one.
     fn waits(rule: &mut GroupRule, pause_ms: u64, batches: &[(u64, usize)]) -> Vec<u128> {
         rule.begin(Duration::from_millis(pause_ms));
         let batch = |&(member, count)| vec![Proposal::new(MemberId(member), Ticket(0), b""); count];

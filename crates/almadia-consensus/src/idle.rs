@@ -1,7 +1,7 @@
 //! Minimizes the wake-ups of an idle member.
 //!
-//! A wake-up costs far more than the check that follows it. Periodic tasks therefore share one phase, and the only
-//! member of a cluster runs without openraft's ticks.
+//! A wake-up costs far more than the check that follows it. Periodic timers are therefore aligned, and openraft's ticks
+//! are disabled in a single-member cluster.
 
 use crate::state_machine::Raft;
 use almadia_command::MemberId;
@@ -38,7 +38,7 @@ impl Ticker {
     }
 }
 
-/// Stops openraft's ticks while this member leads alone: they only time heartbeats and elections.
+/// Disables openraft's ticks while the leader is the only member, because they only drive heartbeats and elections.
 pub(crate) async fn pause_ticks_while_alone(raft: Raft, own: MemberId) {
     let mut metrics = raft.server_metrics();
     loop {

@@ -1,4 +1,4 @@
-//! Lets a leader serve reads for a while without contacting a majority again.
+//! Implements the leader lease, which allows linearizable reads without a quorum round trip.
 //!
 //! A follower that has received a heartbeat grants no vote to another member for one lease (the longest election timeout). So once a
 //! majority has responded to a heartbeat, no other member can lead for one lease after it was *sent*. The leader uses half of that
@@ -10,9 +10,9 @@
 //! - Other members, and their clients, may learn that an entry is committed before this one has applied it: the highest position
 //!   that was ever sent is kept ([`Announcements`]), and a reader that relies on the lease must have applied that far.
 //!
-//! The lease never adapts to slow disks or links: a late response counts for the time when its heartbeat was sent.
+//! The lease is never extended for slow disks or links: it starts at the heartbeat's send time, however late the reply.
 //!
-//! No decision of openraft depends on it. `docs/internals/leases.md` has the argument in full.
+//! No decision of openraft depends on it. `docs/internals/leases.md` has the full safety argument.
 
 use crate::liveness::Liveness;
 use crate::raft::{MetricsReceiver, to_position};
@@ -23,7 +23,7 @@ use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A leader uses the lease divided by this.
+/// Safety factor for clock drift: the leader relies on the lease duration divided by this value.
 const LEASE_DIVISOR: u32 = 2;
 
 /// Proof that this member was the leader at the moment of the call.
@@ -95,7 +95,7 @@ impl LeaderLease {
         }
     }
 
-    /// Proof that this member leads now; `None` if it must contact a majority first. The state read here may be
+    /// Returns proof of leadership, or `None` if a majority must be contacted first. The state read here may be
     /// slightly stale, which can only shorten the lease.
     pub fn leads(&self) -> Option<LeadershipProof> {
         let term = {

@@ -40,7 +40,7 @@ pub enum Role {
     Leader,
 }
 
-/// Role, term and leader for observers, and the newest membership.
+/// The role, term, leader and latest membership index, for monitoring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RaftStatus {
     /// The role in this term.
@@ -58,7 +58,6 @@ pub struct RaftStatus {
 pub(crate) struct LastContact(Arc<Mutex<Option<Instant>>>);
 
 impl LastContact {
-    /// Records a message from a leader.
     pub(crate) fn note(&self) {
         *self.at() = Some(Instant::now());
     }
@@ -72,7 +71,7 @@ impl LastContact {
     }
 }
 
-/// Translates openraft's metrics, and sends each channel a value only when it has changed.
+/// Converts openraft's metrics and publishes them on each channel when its value changes.
 pub(crate) fn follow(
     raft: &Raft,
     own: MemberId,
@@ -125,8 +124,8 @@ pub(crate) fn follow(
     (standing, status)
 }
 
-/// openraft publishes nothing while it syncs a vote, which a hung disk never completes. The leader of an earlier term is gone by
-/// then, even if it is this member. The new term itself is reported only once it is durable.
+/// Clears the leader, even if it is this member, while a vote in a later term is being synced. openraft publishes
+/// nothing during that sync, which can hang. The new term itself is reported only once it is durable.
 fn superseded(status: RaftStatus, saved_term: Term) -> RaftStatus {
     if saved_term <= status.term {
         return status;

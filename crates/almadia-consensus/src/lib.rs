@@ -1,37 +1,36 @@
 //! Orders commands: every member applies the same entries in the same order.
 //!
-//! This crate is the only one that names openraft, and no type of openraft leaves it. It leaves the meaning of commands to the store, opens
-//! no socket and reads no clock but tokio's. [`Consensus`] is one member's part in it. In `almadia-member` the caller below is
-//! `start.rs`, and `docs/internals/consensus.md` says why the settings of openraft are what they are.
+//! Only this crate depends on openraft, and it exposes no openraft types. It does not interpret commands, open sockets
+//! or read any clock other than tokio's. [`Consensus`] is a member's handle, created by `start.rs` in `almadia-member`.
+//! `docs/internals/consensus.md` explains the openraft configuration.
 //!
-//! # What a caller must do
+//! # Usage
 //!
-//! 1. **Start**, on a runtime with one thread (see the document above). Open the log, restore the store from its newest
-//!    checkpoint, start the thread for file work, and pass them to [`Consensus::start`] with a [`PeerNetwork`] and an
+//! 1. **Start**, on a single-threaded runtime (see the document above). Open the log, restore the store from its newest
+//!    checkpoint, start the storage thread, and pass them to [`Consensus::start`] with a [`PeerNetwork`] and an
 //!    [`ApplySink`]. Entries after the checkpoint are applied again. A member id must never be used with another data directory:
 //!    a member that lost its disk needs a new id.
-//! 2. **Accept peers.** Give each connection that a peer opens to [`Consensus::accept`], from now on until the end. Without them
-//!    there is neither a vote nor an entry.
+//! 2. **Accept peers.** Pass every inbound peer connection to [`Consensus::accept`] until shutdown. Elections and
+//!    replication depend on these connections.
 //! 3. **Bootstrap.** Once per cluster, call [`Consensus::found`] with the same members on each of them. A member
 //!    that joins an existing cluster calls nothing and receives entries or a snapshot.
 //! 4. **Propose.** Read term and leader from [`Consensus::standing`]. On the leader, call [`Consensus::submit`] with that term;
-//!    on any other member, send the proposals to the leader, which does. Every proposal carries the proposing member and a
-//!    ticket.
-//! 5. **Take outcomes.** [`ApplySink::applied`] brings each member the outcomes of its own proposals. A proposal of term T that
-//!    has not come when an entry of a later term has will never be applied, and may be proposed again. After a snapshot
-//!    ([`AppliedBatch::skipped`]) nothing is certain about those that wait.
+//!    on any other member, forward the proposals to the leader. Each proposal carries its proposer's ID and a ticket.
+//! 5. **Receive outcomes.** [`ApplySink::applied`] delivers the outcomes of the member's own proposals. A proposal that
+//!    is still pending when an entry of a later term is applied has been lost and may be retried. After a snapshot
+//!    ([`AppliedBatch::skipped`]) the outcome of pending proposals is unknown.
 //! 6. **Read.** For a linearizable read, wait until the index from [`Consensus::read_index`] is applied here, then read
 //!    [`Consensus::view`]. A follower sends its [`Consensus::saved_term`] to the leader, which calls [`Consensus::read_index_for`].
-//!    [`Consensus::leader_lease`] saves the round to a majority where clocks allow it.
-//! 7. **Maintain.** Nothing is checkpointed or dropped by itself: call [`Consensus::checkpoint`], then [`Consensus::purge`], normally
-//!    not beyond [`Consensus::purgeable`], and [`Consensus::compact_slice`] while there is more. Call [`HealthMonitor::check`]
-//!    periodically, or an unhealthy leader stays.
-//! 8. **Change members** one step at a time, on top of the [`MembershipView`] that the decision was made from:
+//!    [`Consensus::leader_lease`] avoids the quorum round trip if clock drift is bounded.
+//! 7. **Maintain.** Maintenance is not automatic: call [`Consensus::checkpoint`], then [`Consensus::purge`], normally
+//!    not beyond [`Consensus::purgeable`], and [`Consensus::compact_slice`] until it returns false. Call
+//!    [`HealthMonitor::check`] periodically, so that an unhealthy leader steps down.
+//! 8. **Change members** one step at a time, passing the [`MembershipView`] on which the change is based to
 //!    [`Consensus::change_members`].
 //! 9. **Stop.** [`Consensus::hand_over`], then [`Consensus::shutdown`], then close the log. When [`Consensus::ended`] returns
 //!    unexpectedly, the log has failed, and the process must end.
 //!
-//! # What a caller may rely on
+//! # Guarantees
 //!
 //! | event | what is durable or visible by then |
 //! |---|---|
@@ -41,15 +40,15 @@
 //! | [`Consensus::checkpoint`] returns | the checkpoint is synced, unless a warning was logged; the log before it may be purged |
 //! | [`Consensus::send_state_to`] returns | the receiver has synced the whole state and serves it |
 //!
-//! Batches arrive in order, each once, one at a time: [`ApplySink::applied`] must return at once, or nothing more is applied. Every
-//! method may be called on any member at any time; those for leaders do nothing or return an error elsewhere.
+//! Batches are delivered sequentially, in order and exactly once, so [`ApplySink::applied`] must not block. Every
+//! method may be called on any member at any time; leader-only methods do nothing or fail on other members.
 //!
-//! # Where to read on
+//! # Reading order
 //!
-//! `consensus.rs` (the methods) → `group_commit.rs` (into the log) → `state_machine.rs`, `applier.rs` and `log_storage.rs` (what
-//! openraft drives) → `outbound/` and `inbound.rs`
+//! `consensus/` (API) → `group_commit.rs` (batching) → `state_machine.rs`, `applier.rs` and `log_storage.rs` (storage
+//! for openraft) → `outbound/` and `inbound.rs`
 //! (peers; their frames in `wire/`) → `elections.rs`, `read_index.rs`, `leader_lease.rs`, `purge_guard.rs`,
-//! `transfer.rs`, `rollback.rs` (one promise each) →
+//! `transfer.rs`, `rollback.rs` (one guarantee each) →
 //! `liveness/` and `health_monitor.rs` (slow disks and links) → `clock/` and `cluster_version/` (the time and the version in the
 //! log).
 

@@ -60,8 +60,7 @@ impl LogStorage {
         }
     }
 
-    /// Reads old entries on the blocking threads of `runtime`, so that a slow disk delays neither
-    /// heartbeats nor replication.
+    /// Reads old entries on the blocking pool of `runtime`, so that a slow disk delays no heartbeats or replication.
     pub fn with_file_reader(mut self, runtime: Option<Handle>) -> Self {
         self.file_reader = runtime;
         self

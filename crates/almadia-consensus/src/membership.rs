@@ -1,6 +1,6 @@
 //! Encodes the membership for log entries and manifests.
 //!
-//! The membership entry in the log is the one source of truth for members, their names and addresses: there is no second table.
+//! The membership entry in the log is the single source of truth for the members, their names and their addresses.
 
 use crate::raft::{RaftMembership, RaftStoredMembership, from_position, to_position};
 use almadia_command::membership::{MemberInfo, WireMember, WireMembership, WireStored, WireVoters};
@@ -72,7 +72,7 @@ pub fn encode(membership: &RaftMembership) -> (Bytes, u32) {
     (bytes, checksum)
 }
 
-/// The reverse of [`encode`].
+/// Decodes a membership entry written by [`encode`].
 pub fn decode(bytes: &Bytes, checksum: u32) -> Result<RaftMembership, BadMembership> {
     if crc32c::crc32c(bytes) != checksum {
         return Err(BadMembership("checksum mismatch".to_owned()));
@@ -81,12 +81,12 @@ pub fn decode(bytes: &Bytes, checksum: u32) -> Result<RaftMembership, BadMembers
     from_wire(wire)
 }
 
-/// A decoded membership entry, for programs that read a log from outside.
+/// A decoded membership entry, for tools that inspect a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipEntry {
     /// The sets of voters: two during joint consensus.
     pub voters: Vec<BTreeSet<MemberId>>,
-    /// All members, learners too.
+    /// All members, including learners.
     pub members: BTreeMap<MemberId, MemberInfo>,
 }
 
@@ -137,7 +137,7 @@ pub fn lists_as_removed(bytes: &Bytes, id: MemberId) -> bool {
     WireStored::decode(bytes.clone()).is_ok_and(|stored| stored.removed.contains(&id.0))
 }
 
-/// The reverse of [`encode_stored`]; empty bytes are "no membership yet".
+/// Decodes the output of [`encode_stored`]. Empty input means that there is no membership yet.
 pub fn decode_stored(bytes: &Bytes) -> Result<RaftStoredMembership, BadMembership> {
     if bytes.is_empty() {
         return Ok(RaftStoredMembership::default());
@@ -150,7 +150,7 @@ pub fn decode_stored(bytes: &Bytes) -> Result<RaftStoredMembership, BadMembershi
     ))
 }
 
-/// The members in order of their ids.
+/// Returns the members, sorted by ID.
 pub fn list(membership: &RaftMembership) -> Vec<ClusterMember> {
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     membership
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_writes_the_same_bytes_as_a_bootstrap() {
+    fn restore_and_bootstrap_encode_identical_membership() {
         let members = [2, 1].map(|id| (MemberId(id), MemberInfo::default()));
         let nodes = BTreeMap::from(members.clone().map(|(id, info)| (id.0, info)));
         let membership = RaftMembership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap();

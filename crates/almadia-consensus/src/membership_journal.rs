@@ -1,11 +1,11 @@
 //! Describes the difference between two memberships for the store's journal.
 //!
-//! The texts are replicated state, so they depend on nothing but the two memberships.
+//! The descriptions are replicated state, so they must depend only on the two memberships.
 
 use crate::membership::ClusterMember;
 use almadia_command::MemberId;
 
-/// One line for each member that was added, changed or removed.
+/// Returns a one-line description for each member that was added, changed or removed.
 pub(crate) fn changes(before: &[ClusterMember], after: &[ClusterMember]) -> Vec<(MemberId, String)> {
     let changed = after.iter().filter_map(|new| {
         let text = match before.iter().find(|old| old.id == new.id) {

@@ -1,6 +1,6 @@
 //! Defines the connections between members: ordered pipes of frames, one for each lane and peer.
 //!
-//! `almadia-server` makes pipes over TCP, the simulator over channels.
+//! Pipes are backed by TCP in `almadia-server` and by channels in the simulator.
 
 use almadia_command::MemberId;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ pub enum Lane {
     Founding = 1,
     /// Votes, pre-votes, heartbeats, transfer of leadership.
     Control = 2,
-    /// Entries, as one ordered stream.
+    /// Log replication, as one ordered stream.
     Append = 3,
     /// Proposals and read-index requests from a follower to the leader.
     Forward = 4,
@@ -56,8 +56,8 @@ pub struct PeerAddress {
     pub urls: Vec<String>,
 }
 
-/// An ordered, reliable, bidirectional connection of frames. Dropping either half closes that direction, and
-/// the whole connection when both are gone; `receive` yields `None` once the other side is gone.
+/// An ordered, reliable, bidirectional stream of frames. Dropping one half closes that direction, and dropping both
+/// closes the connection. `receive` yields `None` once the peer has closed.
 #[derive(Debug)]
 pub struct Pipe {
     /// Outgoing frames. Frames queued together may be sent in one write.

@@ -1,6 +1,6 @@
-//! Tests the guards against defects of the pinned openraft, in virtual time.
+//! Tests the workarounds for bugs in the pinned openraft version, in virtual time.
 //!
-//! A test of a defect also shows it without its guard. When that part fails after an upgrade of openraft, remove the guard.
+//! Each bug is also reproduced without its workaround. If that fails after an openraft upgrade, remove the workaround.
 
 use crate::applier::{AppliedBatch, ApplySink};
 use crate::entry::to_entry;
@@ -39,7 +39,7 @@ use tokio::time::sleep;
 
 const OWN: MemberId = MemberId(1);
 
-/// The member's log: the membership of three voters, then entries of term 1 up to this index. None is known to be committed.
+/// Last index of the test log: a three-voter membership followed by entries of term 1, none known to be committed.
 const LAST_INDEX: u64 = 10;
 
 /// Enough time for any step that does not wait for a storage job.
@@ -85,7 +85,7 @@ async fn snapshot_install_waits_for_queued_appends() {
     assert!(matches!(result, Err(Fatal::Panicked)), "{result:?}");
 }
 
-/// openraft reads for all followers on the consensus thread, and that thread does not wait for the disk.
+/// openraft reads entries for replication on the consensus thread, which must not block on the disk.
 #[tokio::test(start_paused = true)]
 async fn consensus_thread_reads_only_in_memory_entries() {
     let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -107,7 +107,7 @@ async fn consensus_thread_reads_only_in_memory_entries() {
     reader.shutdown_background();
 }
 
-/// Returns a member whose command queue holds two appends, blocked by the slow installation of a snapshot, and a newer snapshot.
+/// Returns a member with two appends queued behind a slow snapshot installation, and a newer snapshot.
 async fn start_with_queued_appends(leader: RaftVote) -> (Raft, RaftSnapshot) {
     let (raft, keeper) = start(Peers { rejection: leader }, true).await;
     let (older, newer) = (snapshot(&keeper, 5, 1).await, snapshot(&keeper, 20, 2).await);
@@ -128,7 +128,7 @@ async fn start_with_queued_appends(leader: RaftVote) -> (Raft, RaftSnapshot) {
     (raft, newer)
 }
 
-/// A snapshot without keys, as if `keeper` had just received it.
+/// Builds an empty snapshot, as if `keeper` had just received it.
 async fn snapshot(keeper: &StorageHandle, index: u64, term: u64) -> RaftSnapshot {
     let (mut sender, mut store) = empty_store();
     store.set_membership(LogIndex(1), Term(0), membership());
@@ -138,7 +138,7 @@ async fn snapshot(keeper: &StorageHandle, index: u64, term: u64) -> RaftSnapshot
     to_snapshot(sink.unwrap().unwrap()).unwrap()
 }
 
-/// Starts openraft on the real log and state machine. The member has voted for member 3 in term 1, and does not know that it won.
+/// Starts openraft on real storage. The member has voted for member 3 in term 1 but has not seen the election result.
 async fn start(peers: Peers, is_guarded: bool) -> (Raft, StorageHandle) {
     let (keeper, store) = empty_store();
     let keeper = StorageHandle::spawn_slow(keeper, || JOB_TIME);
@@ -235,7 +235,7 @@ impl ApplySink for NoCallers {
     }
 }
 
-/// Member 2 rejects a pre-vote at once, and member 3 grants it a little later.
+/// Mock peers: member 2 rejects a pre-vote immediately, and member 3 grants it shortly afterwards.
 #[derive(Clone, Copy)]
 struct Peers {
     /// The vote in the rejection.
@@ -276,7 +276,7 @@ impl PeerNetwork for Peers {
 /// A network that delivers only pre-votes.
 struct PreVoteNetwork {
     outbound: Outbound,
-    /// When set, the responses of these peers reach openraft directly, not through [`PeerClient`] and its guard.
+    /// If set, responses from these peers bypass [`PeerClient`] and its workaround.
     unguarded: Option<Peers>,
 }
 

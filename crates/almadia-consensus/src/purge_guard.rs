@@ -1,11 +1,11 @@
 //! Coordinates purges of the log with the transfers that need its entries.
 //!
-//! After a transfer the receiver needs the entries after the snapshot. openraft continues from the checkpoint that was the newest
-//! when the transfer began. If those entries were purged by the time the snapshot arrives, the leader would send another snapshot,
-//! and on a busy cluster this would repeat forever. The member's maintenance checks here what transfers need.
+//! After a transfer, the receiver needs the entries that follow the snapshot. openraft resumes from the checkpoint that
+//! was the latest when the transfer began. If those entries were purged in the meantime, the leader would send another
+//! snapshot, indefinitely on a busy cluster. The maintenance task therefore checks which entries transfers still need.
 //!
-//! The maintenance has the last word. openraft postpones a purge for as long as a stream needs the entries, so streams and
-//! snapshot transfers check here whether a purge has overtaken them, and then end.
+//! A requested purge takes precedence. openraft postpones a purge while any stream needs the entries, so append streams
+//! and snapshot transfers abort when they block a purge.
 
 use almadia_command::LogIndex;
 use almadia_command::planted::Mutant;
@@ -14,13 +14,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After a transfer a member has this long to catch up with the log.
+/// How long the log is retained after a snapshot transfer, so that the receiver can catch up.
 const CATCH_UP_TIME: Duration = Duration::from_secs(30);
 
-/// A purge waits this long for a follower, so that one that is only a few rounds behind needs no snapshot.
+/// Maximum time that a follower can delay a purge, so that a slightly lagging follower needs no snapshot.
 pub const PURGE_DELAY_MAX: Duration = Duration::from_millis(250);
 
-/// Transfers in flight, and those that completed recently. Clones share them.
+/// Tracks in-flight and recently completed snapshot transfers. Shared between clones.
 #[derive(Clone, Debug, Default)]
 pub struct PurgeGuards(Arc<Mutex<GuardTable>>);
 
@@ -28,7 +28,7 @@ pub struct PurgeGuards(Arc<Mutex<GuardTable>>);
 struct GuardTable {
     next: u64,
     transfers: BTreeMap<u64, Transfer>,
-    /// The last entry that should be purged, and since when a purge has been waiting.
+    /// The requested purge index and the time since which a purge has been pending.
     requested: Option<(LogIndex, Instant)>,
 }
 
@@ -78,7 +78,7 @@ impl PurgeGuards {
             .min()
     }
 
-    /// Records a request to purge up to `upto`, in a log that is purged up to `purged`.
+    /// Records a request to purge up to `upto`. `purged` is the last index already purged.
     pub fn request_purge(&self, upto: LogIndex, purged: LogIndex) {
         let mut table = self.table();
         let waiting = table.requested.filter(|(earlier, _)| *earlier > purged);
@@ -86,7 +86,7 @@ impl PurgeGuards {
         table.requested = Some((upto.max(earlier), since));
     }
 
-    /// Whether the entries after `last` are no longer kept for a follower that has the log up to there.
+    /// Returns whether an overdue purge covers entries needed by a follower whose log ends at `last`.
     pub fn is_overtaken(&self, last: LogIndex) -> bool {
         let requested = self
             .table()
@@ -95,7 +95,7 @@ impl PurgeGuards {
         requested.is_some_and(|(upto, since)| last < upto && since.elapsed() >= PURGE_DELAY_MAX)
     }
 
-    /// Runs `work` for a follower that has the log up to `last`. Cancels it and returns `None` when a purge overtakes it.
+    /// Runs `work` for a follower whose log ends at `last`. Cancels it and returns `None` if it blocks a purge.
     pub async fn unless_overtaken<T>(&self, last: LogIndex, work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
         loop {

@@ -16,7 +16,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-/// The types that openraft works with.
+/// The type configuration for openraft.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Types;
 
@@ -63,15 +63,15 @@ impl fmt::Display for Payload {
 
 /// Receives proposals that were certainly not appended.
 pub trait RejectionSink: Send + Sync + 'static {
-    /// Called when the leader of the proposal's term has rejected it, so that it is in no log.
+    /// Called when the leader of the proposal's term has rejected it without appending it.
     fn refused(&self, ticket: Ticket);
 }
 
 /// Reports the rejection of one proposal.
 ///
-/// The proposing member finds the outcome when it applies the entry itself, so success needs no report. A rejection before
-/// anything was appended does: the command will never be applied, and can be proposed elsewhere. "Discarded" is no such
-/// rejection: another member may have committed the entry.
+/// Success is not reported, because the proposer gets the outcome when it applies the entry. A rejection before the
+/// append is reported, because the command will never be applied and can be retried elsewhere. A discarded entry does
+/// not count as rejected, because another member may have committed it.
 pub struct RejectionResponder<T> {
     ticket: Ticket,
     rejections: Arc<dyn RejectionSink>,
@@ -79,7 +79,7 @@ pub struct RejectionResponder<T> {
 }
 
 impl<T> RejectionResponder<T> {
-    /// Reports to `rejections`.
+    /// Creates a responder that reports to `rejections`.
     pub fn new(ticket: Ticket, rejections: Arc<dyn RejectionSink>) -> Self {
         Self {
             ticket,
@@ -111,14 +111,14 @@ pub fn from_index(index: LogIndex) -> Option<u64> {
     index.0.checked_sub(1)
 }
 
-/// Position and term of one of openraft's log ids; (0, 0) for none.
+/// Converts an openraft log ID to an index and term. `None` becomes (0, 0).
 pub fn to_position(log_id: Option<&RaftLogId>) -> (LogIndex, Term) {
     log_id.map_or((LogIndex(0), Term(0)), |id| {
         (to_index(id.index), Term(id.leader_id.term))
     })
 }
 
-/// The reverse of [`to_position`].
+/// Converts an index and term to an openraft log ID.
 pub fn from_position(index: LogIndex, term: Term) -> Option<RaftLogId> {
     Some(RaftLogId {
         leader_id: CommittedLeader::new(term.0),
@@ -135,7 +135,7 @@ pub fn to_vote(vote: &RaftVote) -> almadia_wal::Vote {
     }
 }
 
-/// The reverse of [`to_vote`].
+/// Converts a WAL vote to an openraft vote.
 pub fn from_vote(vote: &almadia_wal::Vote) -> RaftVote {
     let leader_id = leader_id_std::LeaderId {
         term: vote.term.0,

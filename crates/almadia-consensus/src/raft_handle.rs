@@ -96,7 +96,6 @@ impl RaftHandle {
         list(membership.membership())
     }
 
-    /// The longest election timeout.
     pub(crate) fn election_max(&self) -> Duration {
         Duration::from_millis(self.raft.config().election_timeout_max)
     }

@@ -5,8 +5,8 @@
 //! another. The leader queries only as many voters as are missing (`read_rounds.rs`), and they respond from their saved term
 //! (`saved_term.rs`). No clock is involved.
 //!
-//! A round runs where it is called, over connections of its own. Each lives on the runtime that needed it first: with three members,
-//! that of the clients.
+//! Confirmation rounds run on the caller's runtime and use dedicated connections. Each connection is driven by the
+//! runtime that first used it, which in a three-member cluster is the client runtime.
 
 use crate::error::{ReadIndexError, ended};
 use crate::leader_lease::Announcements;
@@ -102,8 +102,8 @@ impl ReadIndexService {
         }
     }
 
-    /// The membership of this leader, from metrics that hold the entry at `index`. It lacks at most the newest change, and the majorities
-    /// before and after a change overlap.
+    /// Returns the leader's membership once openraft's metrics include `index`. It may be one change behind, which is
+    /// safe because the majorities of consecutive memberships overlap.
     async fn membership_at(
         &self,
         index: LogIndex,
@@ -126,7 +126,7 @@ impl ReadIndexService {
         }
     }
 
-    /// For a planted bug: whether a majority has responded to this leader in its term, however long before the read.
+    /// Returns whether a majority has responded at any time in this term. Used only by a planted bug.
     fn has_majority_ever_responded(&self) -> bool {
         let standing = *self.handle.standing.borrow();
         let membership = self
@@ -173,7 +173,7 @@ impl ReadIndexService {
     }
 }
 
-/// Queries a voter to check whether it still has the leader's term.
+/// Queries whether a voter is still in the leader's term.
 async fn has_term(links: &ControlLinks, voter: u64, leader: MemberId, term: Term) -> bool {
     let Some(link) = links.get(voter) else {
         return false;

@@ -10,18 +10,18 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// When the voters that were queried first have not responded in this time, the others are queried too.
+/// Time to wait for the initially queried voters before querying the rest.
 const FAN_OUT_DELAY: Duration = Duration::from_millis(5);
 
-/// Once in this many rounds all voters are queried at once, to find the fastest.
+/// Interval, in rounds, at which all voters are queried to find the fastest ones.
 const FAN_OUT_EVERY: u64 = 64;
 
-/// The maximum number of rounds in flight: a link bounds its requests, and some may belong to completed rounds.
+/// Maximum number of rounds in flight. It leaves room on each link for pending requests of completed rounds.
 const ROUNDS_MAX: usize = crate::network::PIPE_FRAMES_MAX / 2;
 
 /// The next event in a round.
 enum RoundEvent {
-    /// This voter still has the leader's term.
+    /// This voter is still in the leader's term.
     Confirmed(u64),
     /// A voter has another term or cannot be reached, or [`FAN_OUT_DELAY`] has passed.
     FanOut,
@@ -34,7 +34,7 @@ enum RoundEvent {
 pub(crate) struct ReadRounds {
     in_flight: Semaphore,
     count: AtomicU64,
-    /// The voters that last completed a majority come first.
+    /// Voters in order of preference, starting with those that most recently completed a majority.
     fastest: Mutex<Vec<u64>>,
 }
 
@@ -49,7 +49,7 @@ impl Default for ReadRounds {
 }
 
 impl ReadRounds {
-    /// Queries voters until those `in_term` are a majority; false when all have responded without forming one.
+    /// Queries voters until `in_term` is a majority. Returns false if all have responded without forming one.
     pub(crate) async fn confirm<F: Future<Output = bool>>(
         &self,
         voters: &[BTreeSet<u64>],

@@ -1,4 +1,4 @@
-//! Names of earlier releases, kept for programs written against them.
+//! Keeps the type and method names of earlier releases for backward compatibility.
 
 use crate::Consensus;
 use std::sync::Arc;

@@ -25,7 +25,7 @@ const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 static PROCESS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
-    /// None outside simulations.
+    /// The per-thread seed, set only in simulations.
     static THREAD: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
@@ -51,7 +51,7 @@ fn generator() -> Generator {
     drawn.expect("making a generator never waits")
 }
 
-/// tokio as openraft uses it, with a seeded random number generator.
+/// openraft's tokio runtime adapter, with a seeded random number generator.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
@@ -84,7 +84,7 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::sleep_until(deadline)
     }
 
-    /// openraft uses this for its requests to peers, with limits that a slow disk exceeds. `outbound` sets the real ones.
+    /// Overrides openraft's peer request timeouts, which are too short for slow disks. `outbound` applies its own.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,
@@ -123,7 +123,7 @@ impl AsyncRuntime for Runtime {
 mod tests {
     use super::*;
 
-    /// Returns generator states, which determine the draws.
+    /// Returns the states of two new generators, which determine their output.
     fn drawn() -> [String; 2] {
         [(); 2].map(|()| format!("{:?}", generator()))
     }

@@ -8,14 +8,14 @@ use almadia_command::{MemberId, Term};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
-/// What this member knows about rolled-back logs, as leader and as follower.
+/// Tracks log rollbacks, both of followers and of this member.
 #[derive(Debug, Default)]
 pub(crate) struct Rollbacks(Mutex<RollbackState>);
 
 #[derive(Debug, Default)]
 struct RollbackState {
     peers: BTreeMap<MemberId, Acknowledgement>,
-    /// The last entry that this member has acknowledged and lost. It has no effect once the log has passed it.
+    /// The last entry that this member acknowledged and then lost. Ignored once the log has caught up.
     lost: Option<RaftLogId>,
 }
 
@@ -76,7 +76,7 @@ impl Rollbacks {
         }
     }
 
-    /// Checks that this member may support a candidate, possibly itself, whose log ends at `last`.
+    /// Checks that this member may vote for a candidate, possibly itself, whose log ends at `last`.
     pub(crate) fn check_candidate(&self, last: Option<RaftLogId>) -> Result<(), &'static str> {
         match last >= self.state().lost {
             true => Ok(()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
-/// The highest term that this member has handed to its log. It has voted in no later one. Clones share it.
+/// The highest term submitted to the WAL, and so an upper bound on the terms voted in. Shared between clones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SavedTerm {
     term: Arc<AtomicU64>,

@@ -1,17 +1,16 @@
-//! Computes the timers of consensus from etcd's flags.
+//! Derives the Raft timeouts from etcd's flags.
 
 use almadia_command::planted::{Bug, planted};
 use std::time::Duration;
 
-/// The longest wait for the response to a vote. A vote waits for the syncs queued before it, for its own, and for three
-/// more if it starts a WAL segment.
+/// Timeout for a vote response. A vote waits for all queued syncs, its own sync, and three more if it starts a new WAL
+/// segment.
 pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Timers in milliseconds. Chosen by measurement: see `docs/internals/consensus.md`.
+/// Raft timeouts in milliseconds. See `docs/internals/consensus.md` for the measurements behind the defaults.
 ///
-/// After a leader's last heartbeat a follower waits for the leader's lease (= `election_max_ms`) plus its own
-/// election timeout before it campaigns: 0.9 to 1.2 s at the defaults. When the leader's process has ended, only for the lease
-/// (`elections.rs`).
+/// After the last heartbeat, a follower waits for the leader lease (`election_max_ms`) plus its election timeout before
+/// campaigning: 0.9 to 1.2 s by default. If the leader's process exited, it waits only for the lease (`elections.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Heartbeat interval.

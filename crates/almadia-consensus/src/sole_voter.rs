@@ -1,6 +1,6 @@
 //! Makes a stopped member the only voter, to recover from a lost quorum.
 //!
-//! This is outside Raft's rules: it is safe only if the member never talks to its former peers again, which the caller must ensure.
+//! This bypasses Raft's safety rules. The caller must ensure that the member never contacts its former peers again.
 
 use crate::membership;
 use crate::raft::RaftMembership;
@@ -20,13 +20,13 @@ const READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub struct SoleVoter {
     own: MemberId,
     info: MemberInfo,
-    /// The position of the store.
+    /// The last entry applied to the store.
     applied: LogId,
 }
 
 impl SoleVoter {
-    /// Reads all entries that `view` lacks, and takes the member's name and addresses from the newest membership that has them; from
-    /// `configured` if there is none. Changes nothing.
+    /// Reads the entries not yet applied to `view` and builds the membership entry without writing it. The name and
+    /// addresses come from the latest membership that lists this member, or else from `configured`.
     ///
     /// # Errors
     /// When the log or a membership cannot be read.
@@ -61,8 +61,8 @@ impl SoleVoter {
         Ok(Self { own, info, applied })
     }
 
-    /// Queues the entry in a new term of this member, and commits it with all entries before it: any of them may have been acknowledged.
-    /// The caller drives the log's writer, which reports failures. Doing it twice does no harm.
+    /// Queues the entry in a new term and commits it with all earlier entries, since any may have been acknowledged.
+    /// The caller must drive the WAL writer, which reports failures. Safe to repeat.
     pub fn append(self, wal: &Wal) {
         if Mutant::RecoveryDropsTail.is_planted() {
             let known = wal.committed().max(wal.purged()).unwrap_or(self.applied);

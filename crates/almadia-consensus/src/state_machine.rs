@@ -1,7 +1,7 @@
 //! Implements openraft's state machine: schedules committed batches, checkpoints and snapshots.
 //!
-//! Large or costly batches are applied on a runtime of their own, so that the Raft thread replicates the next entries and
-//! sends heartbeats meanwhile. Only one batch is applied at a time. File work is the storage thread's.
+//! Large or expensive batches are applied on a separate runtime, so that the Raft thread can keep replicating and
+//! sending heartbeats. Only one batch is applied at a time. File I/O runs on the storage thread.
 
 use crate::applier::{AppliedBatch, Applier, ApplyThread, PendingBatch};
 use crate::background::{BackgroundJob, Foreground};
@@ -25,20 +25,20 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-/// A batch of at least this many entries is applied on the apply runtime. For a smaller one, the two thread switches
-/// would cost more than they take off the consensus thread.
+/// Minimum batch size for offloading to the apply runtime. For smaller batches, the two context switches would cost
+/// more than they save.
 const OFFLOADED_ENTRIES_MIN: usize = 24;
 
-/// A longer run of committed entries is applied and published in several batches, so that a member that catches up can
-/// write checkpoints and evict meanwhile.
+/// Maximum size of an apply batch. A larger backlog is split, so that a member that is catching up can write
+/// checkpoints and evict values between batches.
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A running openraft instance with this state machine.
 pub type Raft = openraft::Raft<Types, StateMachine>;
 
-/// The state machine as openraft drives it.
+/// Adapts the store to openraft's state machine interface.
 pub struct StateMachine {
-    /// Never contended: the lock only lends the applier to the other runtime.
+    /// The lock is never contended. It exists only to share the applier with the apply runtime.
     applier: Arc<tokio::sync::Mutex<Applier>>,
     apply_runtime: Handle,
     liveness: Arc<Liveness>,
@@ -77,10 +77,10 @@ pub enum SnapshotData {
 }
 
 impl StateMachine {
-    /// A state machine over a store as it was restored.
+    /// Creates a state machine from a restored store.
     ///
     /// # Errors
-    /// When the membership that the store carries cannot be read.
+    /// Fails if the stored membership cannot be decoded.
     pub fn new(
         mut applier: Applier,
         keeper: StorageHandle,
@@ -143,12 +143,12 @@ impl StateMachine {
         }
     }
 
-    /// A handle that follows the newest checkpoint.
+    /// Returns a handle that tracks the latest checkpoint.
     pub fn newest_checkpoint(&self) -> NewestCheckpoint {
         self.checkpoint.clone()
     }
 
-    /// Drops a slice of compacted versions. Returns true if more remain.
+    /// Drops a bounded number of compacted versions. Returns true if more remain.
     pub async fn compact_slice(&self, revisions_max: usize) -> bool {
         self.applier.lock().await.compact_slice(revisions_max)
     }
@@ -299,10 +299,10 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Writes what changed since the last checkpoint.
+    /// Writes an incremental checkpoint.
     ///
     /// # Errors
-    /// A message, when the write failed (the disk is full). The previous checkpoint remains valid, and the call may be retried.
+    /// Fails on a write error, such as a full disk. The previous checkpoint stays valid, and the call may be retried.
     pub async fn make(&self) -> Result<(), String> {
         let started_at = Instant::now();
         let _slice = self.keeper.scheduler().begin(BackgroundJob::Checkpoint);

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 /// Maximum number of queued jobs. Callers wait while the queue is full.
 const JOBS_MAX: usize = 64;
 
-/// Loads the newest view at any time, for long jobs. Cheap to clone.
+/// A handle through which long-running jobs load the latest view. Cheap to clone.
 #[derive(Clone)]
 pub struct NewestView(Arc<dyn Fn() -> Arc<View> + Send + Sync>);
 
@@ -143,7 +143,7 @@ impl StorageHandle {
     /// from the newest view, so that the next attempt succeeds.
     ///
     /// # Errors
-    /// A message: the disk failed, or the data is corrupt.
+    /// Fails on a disk error or corrupt data.
     pub async fn read_out(
         &self,
         newest: NewestView,
@@ -178,7 +178,7 @@ impl StorageHandle {
     }
 }
 
-/// A sleep of zero would still yield to other tasks.
+/// Skips a zero-length sleep, which would still yield to other tasks.
 async fn sleep_unless_zero(time: Duration) {
     if !time.is_zero() {
         tokio::time::sleep(time).await;

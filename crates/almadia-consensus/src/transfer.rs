@@ -12,13 +12,13 @@ use openraft::raft::VoteRequest;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The deadline in leader leases. The other voters campaign by themselves within two.
+/// The transfer deadline, in leader lease durations. The other voters campaign on their own within two.
 const DEADLINE_LEASES: u32 = 3;
 
 /// The syncs and round trips that the deadline allows for: the sync in progress, the last entries and the vote.
 const DEADLINE_STEPS: u32 = 3;
 
-/// The time between two checks of a successor.
+/// Interval at which the successor's progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Starts a leadership transfer and its deadline.
@@ -57,8 +57,8 @@ pub(crate) async fn wait_for_successor(handle: &RaftHandle, to: MemberId) {
     }
 }
 
-/// Steps down by voting for the successor in the next term. That vote counts only if the successor requests it, and its
-/// log is compared then.
+/// Steps down after `limit` by voting for the successor in the next term. The vote counts only if the successor
+/// requests it and passes the log check.
 async fn end_term_after(limit: Duration, raft: Raft, successor: MemberId) -> Option<()> {
     let led_term = || {
         raft.with_raft_state(|state| {

@@ -8,8 +8,8 @@ use almadia_command::{LogIndex, MemberId, Term};
 use openraft::async_runtime::WatchReceiver;
 use std::time::Duration;
 
-/// The voter that should take over from this leader now: a healthy one if there is any, and then the most caught-up.
-/// Among those that have all committed entries, the priority decides.
+/// Returns the best transfer target, preferring healthy voters and then the most up-to-date log. Priority breaks ties
+/// between voters that have all committed entries.
 pub(crate) fn successor(handle: &RaftHandle) -> Option<MemberId> {
     let (term, committed) = (handle.standing.borrow().term, handle.progress().committed);
     let (responsive, quorum) = (responsive_voters(handle, term), handle.liveness.quorum());
@@ -26,7 +26,7 @@ pub(crate) fn successor(handle: &RaftHandle) -> Option<MemberId> {
         .map(|(id, _)| id)
 }
 
-/// The other voters with the last entry that each has persisted, as this leader knows them.
+/// Returns the other voters and their match indexes.
 fn other_voters(handle: &RaftHandle) -> Vec<(MemberId, LogIndex)> {
     let membership = handle.raft.metrics().borrow_watched().membership_config.clone();
     let is_voter = |id: MemberId| membership.voter_ids().any(|voter| voter == id.0);
@@ -75,7 +75,7 @@ pub(crate) fn update_quorum_health(handle: &RaftHandle, term: Term, resources: R
     }
 }
 
-/// A release that reports no health responds to a heartbeat only after its pending syncs, so its round trip includes them.
+/// Returns a peer's health. Earlier releases report none but respond after syncing, so their round-trip time is used.
 fn reported_health(response: &HeartbeatResponse) -> PeerHealth {
     response.health.unwrap_or(PeerHealth {
         sync_latency: response.round_trip(),

@@ -1,8 +1,8 @@
-//! Guards a data directory against etcd's procedures, and replaces its data atomically.
+//! Detects changes to a data directory by etcd tooling, and replaces its data atomically.
 //!
-//! etcd keeps everything in the subdirectory `member`, so its tools and runbooks check, remove and swap that path. Almadia keeps a
-//! regular file there, the marker. It holds an id that is also in the name of a second file, so that a removed or swapped marker is
-//! noticed. `docs/decisions/0018-the-member-file.md` has the reasons. This crate never reads the log, the store or etcd's files.
+//! etcd stores its data in the subdirectory `member`, so its tools and runbooks check, remove and swap that path.
+//! Almadia keeps a marker file there, whose ID also appears in the name of a second file so that removal or replacement
+//! is detected (`docs/decisions/0018-the-member-file.md`). This crate never reads the log, the store or etcd's files.
 
 mod listing;
 pub mod rng;
@@ -28,11 +28,11 @@ use tracing::{info, warn};
 const MEMBER: &str = "member";
 /// The temporary name of a new marker until the ID file has been renamed.
 const NEXT_MARKER: &str = "member.new";
-/// The id file is empty; the id follows this prefix in its name. A directory that was copied over another has two.
+/// Name prefix of the empty ID file, followed by the ID. Copying one data directory over another leaves two ID files.
 const ID_FILE_PREFIX: &str = "DIRECTORY-";
 /// The staging directory while new data is being written.
 const INCOMPLETE: &str = "restore.incomplete";
-/// New data that is complete and only has to be moved into place.
+/// The staging directory once the new data is complete and ready to be moved into place.
 const COMPLETE: &str = "restore.complete";
 /// The directory of the WAL, or the file that pairs the data directory with a separate one.
 const WAL: &str = "wal";
@@ -40,20 +40,20 @@ const WAL: &str = "wal";
 const NEXT_WAL: &str = "wal.new";
 /// The name of the old WAL directory after its files were copied to a separate directory.
 const PREVIOUS_WAL: &str = "wal.moved";
-/// Keeps replaced data until the operator deletes it.
+/// The directory that holds replaced data until the operator deletes it.
 const SET_ASIDE: &str = "set-aside";
 
-/// Whether the directory has files of etcd that must be imported before a member starts.
+/// Returns whether the directory contains etcd data that must be imported before the member starts.
 ///
-/// Anything that is wrong with the directory is left to the start, which reports it.
+/// Errors are ignored here and reported at startup.
 pub fn needs_import(root: &Path) -> bool {
     Listing::read(root).is_ok_and(|listing| listing.contents() == Contents::Etcd)
 }
 
-/// Replaces etcd's files, and older data of Almadia, by what `write` puts on an empty disk. Both are kept in `set-aside`.
+/// Replaces etcd's files and any older Almadia data with the output of `write`. Both are moved to `set-aside`.
 ///
 /// # Errors
-/// That of `write`, after which the data is unchanged; or the disk's.
+/// Fails on a disk error or if `write` fails. In the latter case, the existing data is unchanged.
 pub fn import<T>(
     root: &Path,
     write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, MemberRestoreError>,
@@ -69,11 +69,11 @@ pub fn import<T>(
     replace(root, write)
 }
 
-/// Fills a directory with what `write` puts on an empty disk. The directory must be unused: missing, empty, left by an interrupted
-/// restore, or without the marker that it had, which is how etcd's runbooks empty it.
+/// Populates a directory with the output of `write`. The directory must be missing, empty or left by an interrupted
+/// restore, or its marker must have been removed, which is how etcd's runbooks wipe a member.
 ///
 /// # Errors
-/// [`MemberRestoreError::NotEmpty`], that of `write`, or the disk's.
+/// [`MemberRestoreError::NotEmpty`], an error from `write`, or a disk error.
 pub fn restore<T>(
     root: &Path,
     write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, MemberRestoreError>,
@@ -118,7 +118,7 @@ pub fn identity_file(root: &Path, state: InitialState) -> Option<PathBuf> {
     }
 }
 
-/// Makes a locked directory ready for a start: finishes an interrupted replacement, and refuses data that may not be the intended one.
+/// Prepares a locked directory for startup: completes an interrupted replacement and rejects ambiguous contents.
 pub fn prepare(root: &Path, state: InitialState) -> Result<(), DiskError> {
     let listing = Listing::read(root)?;
     let reason = match listing.contents() {
@@ -163,8 +163,8 @@ pub fn prepare(root: &Path, state: InitialState) -> Result<(), DiskError> {
     Err(unusable(root, reason))
 }
 
-/// The marker of a running member's directory. It gets a new id when the member starts and when it stops, so that an older copy of
-/// the marker is noticed like one from another directory.
+/// The marker file of a running member's data directory. Its ID is regenerated at startup and shutdown, so that a stale
+/// copy is detected in the same way as a marker from another directory.
 pub struct Marker {
     root: PathBuf,
     id: Option<String>,
@@ -173,7 +173,7 @@ pub struct Marker {
 }
 
 impl Marker {
-    /// Writes the marker into a directory that [`prepare`] has accepted. A member on a full disk starts without a new one.
+    /// Writes the marker to a directory accepted by [`prepare`]. A full disk does not prevent startup.
     pub fn write(root: &Path, disk: Arc<dyn Disk>) -> Self {
         let written = Listing::read(root).and_then(|listing| {
             let id = new_id()?;

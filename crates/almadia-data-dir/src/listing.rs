@@ -1,4 +1,4 @@
-//! Lists a data directory and decides what it contains. It changes nothing.
+//! Lists a data directory and classifies its contents without modifying it.
 
 use super::{COMPLETE, ID_FILE_PREFIX, INCOMPLETE, MEMBER, NEXT_MARKER, NEXT_WAL, PREVIOUS_WAL, WAL, failed};
 use almadia_disk::DiskError;
@@ -8,14 +8,14 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-/// Precedes the id on its line in the marker.
+/// Prefix of the marker line that contains the ID.
 const ID_LABEL: &str = "directory-id: ";
 /// A line in the marker of restored or imported data. The first start replaces that marker.
 pub(super) const UNSTARTED_LINE: &str = "No member has started from this data yet.";
 const TEXT_BYTES_MAX: u64 = 8192;
 
-/// A member's data is in these entries, and in those that begin with one of the prefixes. Everything else stays where it is: a data
-/// directory may also hold certificates, backups or `lost+found`.
+/// Names and name prefixes of the entries that hold member data. Other entries are left untouched, because a data
+/// directory may also contain certificates, backups or `lost+found`.
 pub(super) const DATA_NAMES: [&str; 8] = [
     WAL,
     NEXT_WAL,
@@ -29,21 +29,21 @@ pub(super) const DATA_NAMES: [&str; 8] = [
 const DATA_PREFIXES: [&str; 4] = [IDENT_FILE, FOUNDING_FILE, MANIFEST_PREFIX, "FORCING-"];
 const MANIFEST_PREFIX: &str = "MANIFEST-";
 
-/// The lock of a [`almadia_disk::RealDisk`].
+/// The lock file of a [`almadia_disk::RealDisk`].
 pub(super) const LOCK: &str = "LOCK";
 
 /// The classification of a data directory's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contents {
-    /// Nothing, or data of Almadia with its own marker, or data that never had a marker.
+    /// The directory is empty, or contains Almadia data that has a matching marker or never had one.
     Usable,
-    /// Files of etcd. If there is data of Almadia too, the files replaced its marker, so they are the newer ones.
+    /// etcd data. It is newer than any Almadia data in the directory, because it replaced the marker.
     Etcd,
-    /// Files of etcd beside data of Almadia that never had a marker: either may be the newer.
+    /// Both etcd data and Almadia data that never had a marker. Either may be newer.
     Ambiguous,
-    /// Complete new data that is not in place yet.
+    /// Fully staged data that has not been moved into place yet.
     Staged,
-    /// Incomplete new data, and nothing else to start from.
+    /// Partially staged data, with no other usable data.
     InterruptedRestore,
     MarkerRemoved,
     MarkerReplaced,
@@ -54,9 +54,9 @@ pub(super) enum Contents {
 /// The kind of entry found at the marker's path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum MemberEntry {
-    /// Nothing, an empty file, or directories without a file. Scripts create the latter two for etcd's tools.
+    /// Missing, an empty file, or a tree of empty directories. Scripts create the latter two for etcd's tools.
     Empty,
-    /// A file, with the id in it if it is a marker.
+    /// A regular file, with its ID if it is a valid marker.
     File(Option<String>),
     /// A directory with files.
     Directory,
@@ -114,7 +114,7 @@ impl Listing {
         matches!(&self.member, MemberEntry::File(Some(found)) if found == id) && self.has_only_id(id)
     }
 
-    /// Whether the id file has its new name, and the next marker has not replaced the marker yet.
+    /// Returns whether a marker update stopped after renaming the ID file but before replacing the marker.
     pub(super) fn is_marking_interrupted(&self) -> bool {
         matches!(&self.next_marker, MemberEntry::File(Some(id)) if self.has_only_id(id))
     }
@@ -136,7 +136,7 @@ impl Listing {
         self.names().filter(|name| name.starts_with(ID_FILE_PREFIX))
     }
 
-    /// The entries with a member's data; its identity comes first.
+    /// Returns the entries that hold member data, starting with the identity file.
     pub(super) fn data(&self) -> Vec<&str> {
         let is_data = |name: &&str| {
             DATA_NAMES.contains(name) || DATA_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
@@ -146,7 +146,7 @@ impl Listing {
         data
     }
 
-    /// An entry that shows that the directory is used for something. The root of a new volume may have subdirectories.
+    /// Returns an entry showing that the directory is in use. Ignores unrelated subdirectories, as on a new volume.
     pub(super) fn first_in_use(&self) -> Option<&str> {
         let file = self.files.iter().map(String::as_str).find(|name| *name != LOCK);
         file.or((self.member == MemberEntry::Directory).then_some(MEMBER))
@@ -184,7 +184,7 @@ impl MemberEntry {
     }
 }
 
-/// Reads the beginning of a file that should be a short text.
+/// Reads a small text file, up to a size limit.
 pub(super) fn read_small_text(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(TEXT_BYTES_MAX).read_to_end(&mut bytes)?;
@@ -203,7 +203,7 @@ pub(super) fn marker_text(id: &str) -> String {
     )
 }
 
-/// The names in a directory, in order; none if it is missing. A name that is not UTF-8 is not one of Almadia's.
+/// Returns the sorted entry names, or none if the directory is missing. Almadia never creates non-UTF-8 names.
 pub(super) fn names_in(directory: &Path) -> Result<Vec<String>, DiskError> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

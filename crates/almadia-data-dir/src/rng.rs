@@ -44,7 +44,7 @@ impl OsRng {
 mod tests {
     use super::*;
 
-    /// Two generators must not repeat each other, or two members could get the same ID.
+    /// Identical sequences could give two members the same ID.
     #[test]
     fn generators_produce_different_numbers() {
         let (mut one, mut other) = (OsRng::open().unwrap(), OsRng::open().unwrap());

@@ -1,7 +1,7 @@
-//! Plans changes of a data directory as lists of steps, and runs them.
+//! Plans and executes data directory changes as sequences of crash-safe steps.
 //!
-//! Each step is durable before the next begins. The order is chosen so that after any step [`Listing::contents`] leads to the old data,
-//! to the new data, or to a refusal, and never to a mixture or an empty member.
+//! Each step is durable before the next begins. After a crash at any step, [`Listing::contents`] selects the old data
+//! or the new data, or startup fails. A member never starts with mixed or missing data.
 
 use super::listing::{LOCK, Listing, MemberEntry, UNSTARTED_LINE, id_file, marker_text, names_in};
 use super::{COMPLETE, ID_FILE_PREFIX, INCOMPLETE, MEMBER, NEXT_MARKER, SET_ASIDE, failed};
@@ -17,14 +17,14 @@ use std::path::{Path, PathBuf};
 pub(super) enum Step {
     Write(PathBuf, String),
     Copy(PathBuf, PathBuf),
-    /// Does nothing if the directory exists.
+    /// Creates a directory unless it exists.
     CreateDirectory(PathBuf),
     Rename(PathBuf, PathBuf),
     /// Removes a file or a whole directory, if there is one.
     Remove(PathBuf),
 }
 
-/// Gives the directory a marker with a new id.
+/// Returns the steps that write a marker with a new ID.
 pub(super) fn mark(listing: &Listing, id: &str) -> Vec<Step> {
     let mut steps = Vec::new();
     if listing.member == MemberEntry::Empty {
@@ -44,7 +44,7 @@ pub(super) fn mark(listing: &Listing, id: &str) -> Vec<Step> {
     steps
 }
 
-/// Gives staged data its first marker.
+/// Returns the steps that write the initial marker of staged data.
 pub(super) fn mark_unstarted(id: &str) -> [Step; 2] {
     [
         Step::Write(id_file(id).into(), String::new()),
@@ -64,8 +64,8 @@ pub(super) fn discard_staged() -> [Step; 2] {
     [COMPLETE, INCOMPLETE].map(|name| Step::Remove(name.into()))
 }
 
-/// Moves Almadia's data to `set-aside/almadia-N`, where it is a data directory without a marker. The id file goes last: while it is
-/// there, the next attempt comes here again.
+/// Moves Almadia's data to `set-aside/almadia-N`, as a data directory without a marker. The ID file is handled last, so
+/// that an interrupted move is retried.
 pub(super) fn set_aside(root: &Path, listing: &Listing) -> Result<Vec<Step>, DiskError> {
     let mut steps = vec![Step::Remove(NEXT_MARKER.into())];
     if listing.member != MemberEntry::Directory {
@@ -84,7 +84,7 @@ pub(super) fn set_aside(root: &Path, listing: &Listing) -> Result<Vec<Step>, Dis
     Ok(steps)
 }
 
-/// Makes the new data the only data. etcd's files go last: while they are in place, the next start imports them again.
+/// Commits the staged data. etcd's files are moved last, so that an interrupted import is repeated at the next start.
 pub(super) fn commit(root: &Path, listing: &Listing) -> Result<Vec<Step>, DiskError> {
     let mut steps = set_aside(root, listing)?;
     steps.extend([
@@ -100,7 +100,7 @@ pub(super) fn commit(root: &Path, listing: &Listing) -> Result<Vec<Step>, DiskEr
     Ok(steps)
 }
 
-/// Moves the committed data into place. The id file and the marker come first, so that the directory is guarded again at once.
+/// Moves the committed data into place, starting with the ID file and marker so that the directory is protected.
 pub(super) fn move_in(root: &Path) -> Result<Vec<Step>, DiskError> {
     let mut names = names_in(&root.join(COMPLETE))?;
     names.sort_by_key(|name| (!name.starts_with(ID_FILE_PREFIX), name != MEMBER));

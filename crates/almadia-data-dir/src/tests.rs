@@ -1,13 +1,13 @@
-//! Applies etcd's procedures to data directories, and interrupts every change after every step.
+//! Tests data directories against etcd's operational procedures and against crashes after every step.
 
 use super::*;
 use std::fs;
 use tempfile::TempDir;
 
-/// The files of a member, each with the name of its data as its content.
+/// The files of a test member. Each contains a label that identifies the data set.
 const FILES: [&str; 4] = ["IDENT", "MANIFEST-1", "seg/1.seg", "wal/1.wal"];
 
-/// An empty directory, in memory if possible: every step syncs, which is slow on a busy disk and irrelevant to a kill.
+/// Creates an empty directory, in memory if possible, because syncs are slow and irrelevant to a process kill.
 pub(super) fn empty() -> TempDir {
     tempfile::tempdir_in("/dev/shm")
         .or_else(|_| tempfile::tempdir())
@@ -31,7 +31,7 @@ pub(super) fn writing(data: &str) -> impl FnOnce(&Arc<dyn Disk>) -> Result<(), M
     }
 }
 
-/// A directory as release 0.1 leaves it.
+/// Creates a data directory in the layout of release 0.1, without a marker.
 pub(super) fn unmarked(data: &str) -> TempDir {
     let directory = empty();
     FILES
@@ -61,7 +61,7 @@ fn start(root: &Path) -> Result<Marker, String> {
     Ok(Marker::write(root, disk))
 }
 
-/// Returns the name of a directory's data, asserting that it is complete and not mixed.
+/// Returns the label of a directory's data set, asserting that it is complete and not mixed.
 #[track_caller]
 fn data(root: &Path) -> String {
     let found = FILES.map(|name| fs::read_to_string(root.join(name)).unwrap());
@@ -87,7 +87,7 @@ fn delete_marker_and_id(root: &Path) {
     }
 }
 
-/// Gardener's check deletes a directory where `member/wal` is not found, and stops at any other error.
+/// Gardener's validation deletes the data directory if `member/wal` is not found, but aborts on any other error.
 #[test]
 fn release_0_1_directory_gets_a_marker() {
     let placeholders: [fn(&Path); 3] = [
@@ -156,7 +156,7 @@ fn marker_from_another_directory_is_rejected() {
     }
 }
 
-/// With etcd, a copy of `member` is a backup.
+/// etcd operators may restore an old copy of `member` as a backup.
 #[test]
 fn outdated_marker_is_rejected() {
     let directory = marked("old");
@@ -209,7 +209,7 @@ fn failed_import_changes_nothing() {
 }
 
 #[test]
-fn emptied_directory_loses_its_marker() {
+fn marker_is_removed_from_emptied_directory() {
     let directory = marked("old");
     let running = start(directory.path()).unwrap();
     fs::remove_file(directory.path().join("IDENT")).unwrap();
@@ -242,7 +242,7 @@ fn replace_killed(root: &Path, data: &str, mut budget: usize) -> bool {
 }
 
 #[test]
-fn marking_survives_two_kills_at_any_steps() {
+fn marker_update_recovers_from_two_crashes_at_any_step() {
     for make in [unmarked, marked] {
         for budgets in (0..5).flat_map(|first| (0..6).map(move |second| [first, second])) {
             let directory = make("old");

@@ -1,8 +1,8 @@
 //! Pairs a data directory with a separate WAL directory (`--wal-dir`), and refuses any other WAL.
 //!
 //! A member that starts with an empty, foreign or outdated WAL could vote twice or lose acknowledged writes. Both
-//! directories therefore hold a [`Pairing`]. In the data directory it is the regular file `wal`, which also stops releases
-//! that expect a directory there. `docs/decisions/0028-a-separate-wal-directory.md` has the reasons.
+//! directories therefore hold a [`Pairing`]. In the data directory it is the regular file `wal`, which also blocks
+//! releases that expect a directory there. `docs/decisions/0028-a-separate-wal-directory.md` has the reasons.
 
 mod first_start;
 mod pairing;
@@ -20,12 +20,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tracing::{info, warn};
 
-/// The pairing in the WAL directory, and its next version.
+/// Name of the pairing file in the WAL directory, and its temporary name during an update.
 const OWNER: &str = "OWNER";
 const NEXT_OWNER: &str = "OWNER.new";
 
-/// The separate WAL directory of a running member. It gets a new token when the member starts and when it stops, so that
-/// an older copy of either directory is noticed.
+/// The separate WAL directory of a running member. Its token is rotated at startup and shutdown, so that a stale copy
+/// of either directory is detected.
 pub struct WalDirectory {
     data_dir: PathBuf,
     /// The pairing as stored in the WAL directory.
@@ -64,7 +64,7 @@ impl WalDirectory {
         Ok(Some(directory))
     }
 
-    /// Both directories as one disk.
+    /// Returns a disk that combines the data and WAL directories.
     pub fn disk(&self) -> Arc<dyn Disk> {
         self.disk.clone()
     }
@@ -149,7 +149,7 @@ fn lost_pairing(data_dir: &Path, state: &str) -> DiskError {
     super::unusable(data_dir, cause)
 }
 
-/// The data directory accepts both tokens while the WAL directory changes from one to the other.
+/// Returns the steps that rotate the token. The data directory accepts both tokens during the rotation.
 fn renewal(current: &Pairing, next: &Pairing) -> Vec<Step> {
     let record = |pairing: &Pairing| {
         [
@@ -171,7 +171,7 @@ fn replace_owner(pairing: &Pairing) -> [Step; 2] {
     ]
 }
 
-/// Locks the WAL directory, and rewrites the errors of [`RealDisk`], which would blame `--data-dir`.
+/// Locks the WAL directory, rewriting [`RealDisk`] errors that would otherwise refer to `--data-dir`.
 fn lock(path: &Path) -> Result<RealDisk, DiskError> {
     RealDisk::open(path).map_err(|error| match error.cause.kind() {
         ErrorKind::ResourceBusy => unusable(
@@ -182,7 +182,7 @@ fn lock(path: &Path) -> Result<RealDisk, DiskError> {
     })
 }
 
-/// Resolves the part of a path that exists, so that two spellings of one directory are equal.
+/// Canonicalizes the existing part of a path, so that equivalent paths compare equal.
 fn absolute(path: &Path) -> Result<PathBuf, DiskError> {
     let path = std::path::absolute(path).map_err(failed("resolve", path))?;
     let resolved = path.ancestors().find_map(|ancestor| {

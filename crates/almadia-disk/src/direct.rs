@@ -1,9 +1,8 @@
-//! Writes whole blocks of a log file directly, past the page cache.
+//! Writes aligned blocks of a log file with direct I/O, bypassing the page cache.
 //!
-//! A log is written often and hardly ever read. Through the page cache each small group would mark whole large pages as dirty, and copy
-//! bytes that are never read again; a direct write costs only its own bytes. Where the file system does not support it, or rejects
-//! our alignment, writes use the cache as usual.
-//! Reads always do: the kernel keeps both consistent. Syncing is up to the caller.
+//! A log is written often and rarely read. With buffered I/O, each small batch would dirty entire large pages and copy
+//! data that is never read again. Writes fall back to buffered I/O if the file system does not support direct I/O or
+//! rejects the alignment. Reads are always buffered, and the kernel keeps both coherent. The caller must sync.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -18,7 +17,7 @@ const BLOCK_BYTES: usize = 4096;
 /// Maximum size of one direct write, and of the aligned buffer.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
-/// Writes whole blocks directly.
+/// Writes aligned blocks with `O_DIRECT`.
 #[derive(Debug)]
 pub(crate) struct DirectWriter {
     file: File,
@@ -28,7 +27,7 @@ pub(crate) struct DirectWriter {
 }
 
 impl DirectWriter {
-    /// Other systems have no `O_DIRECT`.
+    /// Always returns `None`, because this platform has no `O_DIRECT`.
     #[cfg(not(all(target_os = "linux", not(feature = "portable"))))]
     pub(crate) fn open(_: &Path) -> Option<Self> {
         None
@@ -47,8 +46,8 @@ impl DirectWriter {
         })
     }
 
-    /// Writes the bytes if they are whole blocks and the file system accepts them. After `false` the caller must write all of them through
-    /// the cache.
+    /// Attempts a direct write. Returns false if the data is not block-aligned or the file system rejects it, in which
+    /// case the caller must write all of it with buffered I/O.
     pub(crate) fn try_write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<bool> {
         let is_whole = offset.is_multiple_of(BLOCK_BYTES as u64) && bytes.len().is_multiple_of(BLOCK_BYTES);
         if !is_whole || self.is_rejected.load(Ordering::Relaxed) {
@@ -101,7 +100,7 @@ mod tests {
     use std::io::Write;
 
     #[test]
-    fn blocks_written_directly_are_read_through_the_cache() {
+    fn direct_writes_are_visible_to_buffered_reads() {
         let place = tempfile::tempdir().expect("a temporary directory");
         let path = place.path().join("file");
         std::fs::write(&path, vec![7; 4 * BLOCK_BYTES]).expect("a file");

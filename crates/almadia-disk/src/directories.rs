@@ -1,4 +1,4 @@
-//! Makes changes to directories survive a power loss.
+//! Makes directory changes durable.
 
 use std::fs::{DirBuilder, File};
 use std::io;

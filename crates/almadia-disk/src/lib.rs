@@ -48,11 +48,11 @@ pub trait Disk: Send + Sync + Debug {
     fn create(&self, name: &str) -> Result<Box<dyn DiskFile>, DiskError>;
     /// Opens a file for reading and writing.
     fn open(&self, name: &str) -> Result<Box<dyn DiskFile>, DiskError>;
-    /// As [`Disk::create`], for a log: a file that is mostly written in whole blocks and hardly read.
+    /// Like [`Disk::create`], but optimized for a log file, which is mostly written in whole blocks and rarely read.
     fn create_for_log(&self, name: &str) -> Result<Box<dyn DiskFile>, DiskError> {
         self.create(name)
     }
-    /// As [`Disk::open`], for a log.
+    /// Like [`Disk::open`], but optimized for a log file.
     fn open_for_log(&self, name: &str) -> Result<Box<dyn DiskFile>, DiskError> {
         self.open(name)
     }
@@ -71,12 +71,12 @@ pub trait Disk: Send + Sync + Debug {
     /// Returns the volume's space. A volume of unknown size reports more than any threshold.
     fn space(&self) -> Result<Space, DiskError>;
 
-    /// Space on the volume of the directory `wal`; `None` unless that is a volume of its own.
+    /// Returns the space on the WAL volume, or `None` if the WAL is not on a separate volume.
     fn separate_wal_space(&self) -> Option<Result<Space, DiskError>> {
         None
     }
 
-    /// Space on the volume of the directory `wal`.
+    /// Returns the space on the volume that contains the `wal` directory.
     fn wal_space(&self) -> Result<Space, DiskError> {
         self.separate_wal_space().unwrap_or_else(|| self.space())
     }
@@ -103,8 +103,8 @@ pub trait DiskFile: Send + Sync + Debug {
 
     /// Writes all bytes at `offset`, growing the file where needed.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
-    /// Hints that these bytes were appended to a large file. Writing it back piece by piece keeps its final sync from
-    /// occupying the device while the WAL waits. It makes nothing durable.
+    /// Hints that this range was appended to a large file. Incremental writeback prevents the final sync from
+    /// saturating the device and delaying the WAL. It provides no durability guarantee.
     fn start_writeback(&self, _appended: std::ops::Range<u64>) {}
     /// Makes the written bytes durable (`fdatasync`).
     fn sync_data(&self) -> Result<(), DiskError>;

@@ -20,13 +20,13 @@ use fault::Faults;
 use pages::{PAGE_BYTES, Pages};
 use recording::{FileId, Step};
 
-/// The unit of a write: a power loss may keep one sector of a write and drop the next.
+/// The atomic write unit. A power loss may keep one sector of a write and drop the next.
 const SECTOR_BYTES: usize = 512;
 
 /// Default capacity, which is more than any test needs.
 const CAPACITY_BYTES_DEFAULT: u64 = 1 << 40;
 
-/// What happens to unsynced bytes and names at a power loss.
+/// What happens to unsynced data and directory entries on power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
     /// All unsynced changes are lost.
@@ -37,7 +37,7 @@ pub enum Loss {
     Seeded(u64),
 }
 
-/// A disk in memory. A clone is another handle of the same disk; [`MemDisk::copy`] makes an independent disk.
+/// An in-memory disk. Clones share the same state; [`MemDisk::copy`] creates an independent disk.
 #[derive(Clone, Debug)]
 pub struct MemDisk {
     state: Arc<Mutex<State>>,
@@ -84,7 +84,7 @@ impl Default for MemDisk {
 }
 
 impl MemDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     pub fn new() -> Self {
         Self::with(BTreeMap::new(), 1, CAPACITY_BYTES_DEFAULT)
     }
@@ -109,8 +109,8 @@ impl MemDisk {
         lock(&self.state)
     }
 
-    /// Simulates a power loss: what was synced remains, and more as `loss` defines. Files opened before return errors from now on; faults
-    /// and the recording end.
+    /// Simulates a power loss. Synced data is kept, and `loss` decides which unsynced data survives. Open files become
+    /// invalid, pending faults are cleared and recording stops.
     pub fn power_loss(&self, loss: Loss) {
         let image = self.after_power_loss(loss);
         let mut state = self.lock();
@@ -141,7 +141,7 @@ impl MemDisk {
         Self::with(names, state.next_file, state.capacity_bytes)
     }
 
-    /// An independent disk with the same content, synced or not, without faults and recording.
+    /// Returns an independent copy of the synced and unsynced state, without the faults or the recording.
     pub fn copy(&self) -> MemDisk {
         let state = self.lock();
         let mut copies = BTreeMap::new();
@@ -188,7 +188,7 @@ impl MemDisk {
         self.lock().capacity_bytes
     }
 
-    /// Whether the disk is dead, see [`MemDisk::die_after`].
+    /// Returns whether the disk has failed permanently; see [`MemDisk::die_after`].
     pub fn is_dead(&self) -> bool {
         self.lock().faults.is_dead()
     }
@@ -229,14 +229,14 @@ impl MemDisk {
         self.lock().recording.as_ref().map_or(0, Recording::syncs)
     }
 
-    /// The disk that a power loss right after the `n`-th recorded sync would leave, without unsynced bytes.
+    /// Returns the disk image after a power loss just after the `n`-th recorded sync, without unsynced data.
     pub fn image_at_sync(&self, n: usize) -> MemDisk {
         self.recording()
             .expect("a recording was started")
             .image_at_sync(n)
     }
 
-    /// A file's bytes as a running process sees them. None when the file does not exist.
+    /// Returns a file's contents, including unsynced writes, or `None` if it does not exist.
     pub fn contents(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.lock();
         let Some(Node::File(inode)) = state.names.get(name) else {
@@ -248,7 +248,7 @@ impl MemDisk {
         Some(bytes)
     }
 
-    /// One handle for each file, for a replay.
+    /// Opens a handle to every file, for replaying a recording.
     fn open_files(&self) -> BTreeMap<FileId, Box<dyn DiskFile>> {
         let state = self.lock();
         let mut files: BTreeMap<FileId, Box<dyn DiskFile>> = BTreeMap::new();
@@ -626,7 +626,7 @@ impl Change {
     }
 }
 
-/// Decides whether each unsynced piece survives a power loss.
+/// Decides whether each unsynced change survives a power loss.
 struct Choice {
     loss: Loss,
     state: u64,
@@ -682,7 +682,7 @@ fn copy_node(
     ))
 }
 
-/// A poisoned lock means that a test has panicked already; the state is still consistent.
+/// Locks a mutex, ignoring poisoning: a test has already panicked, and the state is still consistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -700,7 +700,7 @@ fn split(name: &str) -> (&str, &str) {
     name.rsplit_once('/').unwrap_or(("", name))
 }
 
-/// All parent directories of a name, from the top.
+/// Returns the ancestor directories of a path, outermost first.
 fn parents(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices('/').map(|(position, _)| &name[..position])
 }

@@ -1,7 +1,7 @@
-//! Provides a directory of the operating system as a disk, locked against a second process.
+//! Implements a disk on a file system directory, locked for exclusive use.
 //!
-//! This is the only file below almadia-server that may use `std::fs`. It never retries: after a failed sync the state on disk is unknown,
-//! so the caller decides. For the log the decision is to stop.
+//! Operations are never retried, because the on-disk state is unknown after a failed sync. The caller decides how to
+//! proceed; the WAL stops.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -33,7 +33,7 @@ const UNSIZED: Space = Space {
     total_bytes: 1 << 60,
 };
 
-/// A directory of the operating system. Holds its lock until dropped.
+/// A disk backed by a file system directory, which stays locked until this is dropped.
 #[derive(Debug)]
 pub struct RealDisk {
     root: PathBuf,
@@ -42,9 +42,9 @@ pub struct RealDisk {
 }
 
 impl RealDisk {
-    /// Opens `root`, making it (and its parents, mode 0700) where needed, and locks it.
+    /// Opens and locks `root`, creating it and its parents with mode 0700 if necessary.
     ///
-    /// A directory that another process (or another `RealDisk`) holds returns an error that names the reason.
+    /// Fails with a descriptive error if another process or `RealDisk` holds the lock.
     pub fn open(root: &Path) -> Result<Self, DiskError> {
         let shown = root.display().to_string();
         make_directory(root).map_err(failed("create directory", &shown))?;
@@ -74,7 +74,7 @@ impl RealDisk {
         }
     }
 
-    /// The path of a name. Names also come from peers (in snapshots), so one that would leave the root is rejected.
+    /// Resolves a name to a path. Rejects names that escape the root, because snapshots contain names from peers.
     fn path(&self, action: &'static str, name: &str) -> Result<PathBuf, DiskError> {
         if !crate::is_inside(name) {
             let cause = io::Error::new(ErrorKind::InvalidInput, "the path is outside the data directory");
@@ -190,11 +190,10 @@ impl Disk for RealDisk {
     }
 }
 
-/// An open file of the operating system.
 #[derive(Debug)]
 struct RealFile {
     file: File,
-    /// For whole blocks, if this is a log file and the file system supports direct writes.
+    /// Writer for aligned blocks, if this is a log file and the file system supports direct I/O.
     direct: Option<DirectWriter>,
     name: String,
 }
@@ -239,7 +238,7 @@ impl DiskFile for RealFile {
             .map_err(failed("write", &self.name))
     }
 
-    /// Linux starts the writeback of dirty pages on this advice. `sync_file_range` would need `unsafe`.
+    /// Uses `fadvise`, which makes Linux start writing back dirty pages. `sync_file_range` would need `unsafe`.
     #[cfg(all(target_os = "linux", not(feature = "portable")))]
     fn start_writeback(&self, appended: std::ops::Range<u64>) {
         const PIECE_BYTES: u64 = 1024 * 1024;
@@ -289,7 +288,7 @@ fn failed(action: &'static str, name: &str) -> impl FnOnce(io::Error) -> DiskErr
     }
 }
 
-/// Makes a directory with its parents, and syncs each into its parent, so that files synced inside later cannot vanish together with it.
+/// Creates a directory and its ancestors and syncs their parents, so that a crash cannot lose files synced inside.
 fn make_directory(path: &Path) -> io::Result<()> {
     if path.as_os_str().is_empty() || path.is_dir() {
         return Ok(());

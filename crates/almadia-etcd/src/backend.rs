@@ -1,4 +1,4 @@
-//! Defines what the services need from a member, as traits for members and test doubles.
+//! Defines the backend traits that the services use, implemented by members and test doubles.
 
 use almadia_command::{AlarmKind, ClusterId, Command, Entry, LeaseId, LogIndex, MemberId};
 use almadia_member::log_dump::LogPage;
@@ -31,15 +31,14 @@ pub use self::{
 pub trait Backend:
     ClusterBackend + LeaseBackend + MaintenanceBackend + OverviewBackend + WatchBackend + Send + Sync + 'static
 {
-    /// Proposes a command and returns when this member has applied it, or when the member's request timeout is over (7 s by
-    /// default, as etcd's).
+    /// Proposes a command and waits until it is applied locally or the request times out (7 s by default, as in etcd).
     ///
     /// # Errors
-    /// [`ProposeError`]; only after [`ProposeError::TimedOut`] the command may have been applied, or may yet be.
+    /// [`ProposeError`]. Only [`ProposeError::TimedOut`] leaves the outcome unknown.
     fn propose(&self, command: Command) -> impl Future<Output = Result<AppliedCommand, ProposeError>> + Send;
 
-    /// Like [`Backend::propose`], for an entry with an author, and within the fair share of `client`. The default proposes
-    /// the command alone, and rejects a control command as malformed.
+    /// Like [`Backend::propose`], but takes an entry with an author and applies fair queuing by `client`. The default
+    /// implementation proposes only the command and rejects control commands as malformed.
     ///
     /// # Errors
     /// [`SubmitError`].
@@ -59,10 +58,10 @@ pub trait Backend:
     /// Counts a write that a quota rejected before it was submitted.
     fn count_quota_rejection(&self) {}
 
-    /// Returns when [`Backend::view`] holds everything that was acknowledged before the call.
+    /// Waits until [`Backend::view`] contains every write acknowledged before the call.
     ///
     /// # Errors
-    /// [`ReadError`] when that cannot be known within the member's request timeout.
+    /// [`ReadError`] if that cannot be confirmed within the request timeout.
     fn read_barrier(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
 
     /// Returns the member's request timeout, if proposals and read barriers are guaranteed to enforce it.
@@ -126,7 +125,7 @@ pub trait Backend:
         None
     }
 
-    /// Returns the cluster clock, in milliseconds since 1970; `None` while the member has no reading.
+    /// Returns the cluster time in milliseconds since the Unix epoch, or `None` if it is not known yet.
     fn cluster_time_ms(&self) -> Option<u64> {
         None
     }
@@ -143,7 +142,7 @@ pub trait Backend:
         (0, 0)
     }
 
-    /// The size of the largest snapshot that fits on a follower which has just rejected one from this member for lack of disk space.
+    /// Returns the space available for a snapshot on a follower that recently rejected one for lack of disk space.
     fn snapshot_bytes_max(&self) -> Option<u64> {
         None
     }
@@ -415,17 +414,17 @@ pub trait ClusterBackend {
     /// Returns whether this member is a learner. Called for every request, so it must be cheap.
     fn is_learner(&self) -> bool;
 
-    /// Returns whether this member serves only what etcd's learners serve, unlike a read replica. It must be cheap too.
+    /// Returns whether this member has etcd's learner restrictions, which read replicas do not. Must be cheap.
     fn is_restricted_learner(&self) -> bool {
         self.is_learner()
     }
 
-    /// Returns whether this member is meant to vote, but does not count towards the quorum yet.
+    /// Returns whether this member is waiting to be promoted to voter.
     fn awaits_vote(&self) -> bool {
         false
     }
 
-    /// Returns a peer that does not respond or that runs a release with fewer commands, if any.
+    /// Returns a peer that is unresponsive or does not support all commands of this release, if any.
     fn older_peer(&self) -> impl Future<Output = Option<MemberId>> + Send {
         async { None }
     }
@@ -517,7 +516,7 @@ impl ClusterBackend for Member {
     }
 }
 
-/// For the Lease service: the remaining time of leases, which only the leader knows.
+/// Backend operations for the Lease service. Only the leader tracks the remaining TTLs.
 pub trait LeaseBackend {
     /// Generates a random positive lease ID.
     fn draw_lease_id(&self) -> LeaseId;
@@ -580,13 +579,13 @@ impl LeaseBackend for Member {
 
 /// Provides key changes for the Watch service, and termination conditions for all streams.
 pub trait WatchBackend {
-    /// Returns the watchers of the member's own store.
+    /// Returns the watch hub of the local store.
     fn watches(&self) -> WatchHub;
 
     /// Returns whether a leader is confirmed to be alive.
     fn has_leader(&self) -> bool;
 
-    /// Returns once the member has known no leader for this long, without interruption.
+    /// Waits until the member has been continuously without a leader for `limit`.
     fn leaderless(&self, limit: Duration) -> impl Future<Output = ()> + Send + 'static;
 
     /// Returns whether the member is in quarantine, because its state differs from the other members'.
@@ -618,7 +617,7 @@ impl WatchBackend for Member {
     }
 }
 
-/// For the Maintenance service: backups and defragmentation.
+/// Backend operations for the Maintenance service: backups and defragmentation.
 pub trait MaintenanceBackend {
     /// Creates a backup of the applied state. It holds disk space, not memory, until it is dropped.
     ///
@@ -629,12 +628,12 @@ pub trait MaintenanceBackend {
     /// Waits until a snapshot has every write that was acknowledged before this call.
     ///
     /// # Errors
-    /// [`UnconfirmedSnapshot`], when the member cannot know that.
+    /// [`UnconfirmedSnapshot`] if the member cannot confirm that it is up to date.
     fn confirm_snapshot(&self) -> impl Future<Output = Result<(), UnconfirmedSnapshot>> + Send {
         std::future::ready(Ok(()))
     }
 
-    /// Returns when the disk space of all compacted revisions is free.
+    /// Waits until the disk space of all compacted revisions is reclaimed.
     ///
     /// # Errors
     /// [`DefragmentError`].
@@ -660,7 +659,7 @@ impl MaintenanceBackend for Member {
 /// A future that resolves to the states of all members.
 pub type OverviewFuture<'a> = Pin<Box<dyn Future<Output = Vec<MemberObservation>> + Send + 'a>>;
 
-/// For the console: the state of all members.
+/// Provides the state of all members to the console.
 pub trait OverviewBackend {
     /// Returns a monitor for the members' states, which is idle until it is polled.
     fn cluster_monitor(&self) -> Box<dyn ClusterMonitor>;
@@ -716,7 +715,7 @@ pub trait FaultSwitch: Debug + Send + Sync {
     fn crash(&self);
 }
 
-/// The alarms raised in the log, and this member's own, which clear themselves: a nearly full disk, a state that is being repaired.
+/// Returns the replicated alarms and the local, self-clearing ones (low disk space, repair in progress).
 pub(crate) fn active_alarms(status: &Status, view: &View) -> Vec<Alarm> {
     let mut alarms: Vec<Alarm> = view.alarms().raised().collect();
     for kind in own_alarms(status) {
@@ -731,7 +730,7 @@ pub(crate) fn active_alarms(status: &Status, view: &View) -> Vec<Alarm> {
     alarms
 }
 
-/// This member's own alarms, which clear themselves.
+/// Returns this member's local alarms, which clear automatically.
 pub(crate) fn own_alarms(status: &Status) -> impl Iterator<Item = AlarmKind> {
     let own = [
         (status.no_space, AlarmKind::NoSpace),

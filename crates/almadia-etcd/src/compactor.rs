@@ -44,8 +44,8 @@ pub enum AutoCompaction {
 #[derive(Debug)]
 struct Schedule {
     kind: AutoCompaction,
-    /// By age: the revisions seen at the last checks, oldest first; once there are enough, the first is one retention
-    /// period old.
+    /// In periodic mode, the revisions sampled at recent checks, oldest first. Once the queue is full, the first is one
+    /// retention period old.
     seen: VecDeque<Revision>,
     last_revision: Revision,
     last_success: Instant,
@@ -86,7 +86,7 @@ impl Schedule {
         }
     }
 
-    /// Returns the revision to compact to, if it is time; called after each pause.
+    /// Returns the revision to compact to if a compaction is due. Called after each pause.
     fn due(&self, revision: Revision, now: Instant) -> Option<Revision> {
         let (target, is_time) = match self.kind {
             AutoCompaction::Off | AutoCompaction::WhenFull => return None,
@@ -166,7 +166,7 @@ mod tests {
 
     const HOUR: u64 = 3600;
 
-    /// Simulates one write a second; returns at which second the store was compacted to which revision.
+    /// Simulates one write per second and returns each compaction as `(second, revision)`.
     fn compactions(kind: AutoCompaction, seconds: u64) -> Vec<(u64, i64)> {
         let start = Instant::now();
         let mut schedule = Schedule::new(kind, start);

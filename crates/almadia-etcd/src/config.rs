@@ -17,7 +17,7 @@ pub struct Config {
     /// The reported server version. Kubernetes uses it to detect features, so it is the etcd release that Almadia is
     /// compatible with.
     pub version: String,
-    /// The version of the storage, as etcd 3.6 and later show it.
+    /// The storage version, as reported by etcd 3.6 and later.
     pub storage_version: String,
     /// Maximum size of a request when encoded as a log entry (`--max-request-bytes`).
     pub request_bytes_max: usize,
@@ -28,16 +28,16 @@ pub struct Config {
     pub request_timeout: Duration,
     /// Minimum lease TTL in seconds; shorter TTLs are raised to it. etcd uses 1.5 election timeouts, rounded up.
     pub lease_ttl_min: i64,
-    /// A watch that asked for progress notifications gets one after this long without events
-    /// (`--watch-progress-notify-interval`); each stream's interval varies by up to a tenth.
+    /// Interval between progress notifications on an idle watch (`--watch-progress-notify-interval`), with up to 10%
+    /// jitter per stream.
     pub progress_interval: Duration,
     /// Time without a leader after which streams that require one are closed.
     pub leaderless_max: Duration,
     /// The storage quota reported by `Status`; 0 means unlimited.
     pub quota_bytes: i64,
-    /// Whether there is a JSON gateway (`--enable-grpc-gateway`).
+    /// Whether the JSON gateway is enabled (`--enable-grpc-gateway`).
     pub json_gateway: bool,
-    /// Whether there is a console at `/` (`--enable-console`).
+    /// Whether the web console is served at `/` (`--enable-console`).
     pub console: bool,
     /// Origins allowed to make cross-origin requests; `*` allows all (`--cors`).
     pub cors: Vec<String>,

@@ -1,6 +1,6 @@
 //! Maps every error a client can get to etcd's exact code and text.
 //!
-//! Clients distinguish errors by their text, so nothing else in this crate may write one.
+//! Clients match errors by their message, so all of this crate's error messages must be defined here.
 
 use crate::backend::{ProposeError, ReadError};
 use almadia_member::{MemberChangeError, MembershipRefusal, MoveLeaderError};
@@ -15,11 +15,11 @@ pub use crate::released::Fault;
 pub enum ApiError {
     /// A request or an operation without a key.
     EmptyKey,
-    /// A put that keeps the value or the lease of a key that does not exist, or an operation without content.
+    /// A put with `ignore_value` or `ignore_lease` on a missing key, or an empty operation.
     KeyNotFound,
-    /// A put that must keep the value and has one.
+    /// A put with both `ignore_value` and a value.
     ValueProvided,
-    /// A put that must keep the lease and has one.
+    /// A put with both `ignore_lease` and a lease.
     LeaseProvided,
     /// More compares or operations than allowed.
     TooManyOperations,
@@ -73,7 +73,7 @@ pub enum ApiError {
     PasswordTooLong,
     /// A token that was never issued, or has expired.
     InvalidToken,
-    /// A login at a member that can only verify tokens.
+    /// A login on a member that can verify tokens but not issue them.
     VerifyOnly,
     /// An invalid version.
     WrongDowngradeVersion,
@@ -85,7 +85,7 @@ pub enum ApiError {
     NoDowngrade,
     /// The current version is unknown.
     NoClusterVersion,
-    /// The lease of a lock expired while it waited.
+    /// The session's lease expired while waiting for a lock.
     SessionExpired,
     /// The election has no leader.
     ElectionNoLeader,
@@ -259,7 +259,7 @@ impl ApiError {
     }
 }
 
-/// Errors of the Cluster service and of leadership transfers.
+/// Returns the code and message for a Cluster service or leadership transfer error.
 const fn cluster_code_and_text(error: ApiError) -> (Code, &'static str) {
     use Code::{FailedPrecondition, InvalidArgument, NotFound, Unavailable};
     match error {
@@ -293,7 +293,7 @@ const fn cluster_code_and_text(error: ApiError) -> (Code, &'static str) {
 const TOO_MANY_OPERATIONS: &str = "etcdserver: too many operations in txn request";
 const DUPLICATE_KEY: &str = "etcdserver: duplicate key given in txn request";
 
-/// Errors of locks and elections.
+/// Returns the message for a Lock or Election service error.
 const fn recipe_text(error: ApiError) -> &'static str {
     match error {
         ApiError::SessionExpired => "mutex: session is expired",
@@ -335,7 +335,6 @@ const fn bound_code_and_text(error: ApiError) -> (Code, &'static str) {
     }
 }
 
-/// Errors of logins.
 const fn login_code_and_text(error: ApiError) -> (Code, &'static str) {
     match error {
         ApiError::AuthenticationFailed => (
@@ -356,7 +355,6 @@ const fn login_code_and_text(error: ApiError) -> (Code, &'static str) {
     }
 }
 
-/// Errors of preparing a downgrade.
 const fn downgrade_code_and_text(error: ApiError) -> (Code, &'static str) {
     use Code::{FailedPrecondition, InvalidArgument};
     match error {
@@ -406,7 +404,7 @@ const fn auth_code_and_text(refusal: AuthRefusal) -> (Code, &'static str) {
     }
 }
 
-/// The text for a missing leader, which is also in the errors of a status.
+/// The error message for a missing leader, also reported in `Status` responses.
 pub const NO_LEADER: &str = "etcdserver: no leader";
 
 impl From<ApiError> for Status {

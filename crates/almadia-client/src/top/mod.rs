@@ -22,13 +22,13 @@ use summary::Summary;
 /// Interval between reports.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A member that takes longer is reported as missing, so that it does not hide the others.
+/// Per-member response timeout. A slow member is reported as missing so that it does not block the report.
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
 
-/// Each member returns this many times the displayed rows: merging changes the order, and enclosing prefixes are dropped.
+/// Rows fetched per member for each row displayed, because merging reorders rows and drops parent prefixes.
 const ROWS_FACTOR: u32 = 8;
 
-/// The lines of a report that are not rows of its three tables.
+/// Number of lines in a report, excluding the rows of its three tables.
 const OTHER_LINES: u16 = 10;
 
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
@@ -111,7 +111,7 @@ pub async fn run(
     }
 }
 
-/// The rows of each table that fit into the terminal.
+/// Returns the number of rows per table that fit in the terminal.
 fn rows_on_screen() -> usize {
     match tcgetwinsize(std::io::stdout()).map_or(0, |size| size.ws_row) {
         0 => usize::MAX,

@@ -1,4 +1,4 @@
-//! Adds up the activity of all members, and formats its busiest rows.
+//! Aggregates the activity of all members and formats the busiest rows.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::TopOrder;
 use crate::output::{Report, table};
 use crate::usage_output::{bytes, name, named};
 
-/// A row is omitted if one row below it has this share of it, because that row says the same more precisely.
+/// A prefix is omitted if a single, more specific row accounts for at least this fraction of its activity.
 const DOMINANT_SHARE: f64 = 0.9;
 
 const HEADER: [&str; 6] = [
@@ -33,7 +33,7 @@ pub(super) struct Summary {
     clients: BTreeMap<Bytes, Rates>,
 }
 
-/// Amounts per second.
+/// Request, byte and event rates per second.
 #[derive(Clone, Copy, Debug, Default)]
 struct Rates {
     writes: f64,
@@ -45,7 +45,7 @@ struct Rates {
 }
 
 impl Summary {
-    /// Adds the response of a member, or notes that there is none.
+    /// Adds a member's response, or records the member as missing.
     pub(super) fn add(&mut self, member: &str, response: Option<&TopResponse>) {
         let Some(response) = response else {
             return self.missing.push(member.to_owned());
@@ -65,7 +65,7 @@ impl Summary {
         }
     }
 
-    /// The first `limit` rows of each table.
+    /// Renders the first `limit` rows of each table.
     pub(super) fn render(&self, order: TopOrder, limit: usize) -> Report {
         let mut text = format!("Members: {}", name(self.members.join(", ").as_bytes()));
         if !self.missing.is_empty() {
@@ -97,7 +97,7 @@ impl Summary {
     }
 }
 
-/// `is_below` decides from the rest of a longer name whether its row is a part of the shorter name's row.
+/// Returns the busiest rows. `is_below` takes the suffix of a longer name and decides whether that row is a child.
 fn busiest(
     sums: &BTreeMap<Bytes, Rates>,
     order: TopOrder,

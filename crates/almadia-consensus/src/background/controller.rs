@@ -1,23 +1,23 @@
-//! Sets the share of time for background work from the latency of requests.
+//! Adjusts the time share of background work based on request latency.
 //!
-//! The share grows by a step in each period, and is halved when requests are clearly slower than without background work.
-//! It is lowest while the member falls behind in applying. The controller reads no clock.
+//! The share increases additively each period and is halved when request latency clearly exceeds the baseline. It stays
+//! at the minimum while there is an apply backlog. The controller does not read the clock.
 
 use super::Foreground;
 use std::time::Duration;
 
-/// The lowest share, and the step by which it grows.
+/// The minimum share, which is also the additive increment.
 pub(super) const SHARE_MIN: f64 = 1.0 / 32.0;
 
-/// Requests count as delayed above this multiple of their usual latency.
+/// Requests count as delayed when their latency exceeds this multiple of the baseline.
 const TOLERANCE: f64 = 1.25;
 
-/// The weight of one period in the usual latency.
+/// Weight of the latest period in the moving average of the baseline latency.
 const BASELINE_WEIGHT: f64 = 1.0 / 16.0;
 
 #[derive(Debug, Default)]
 pub(super) struct ShareController {
-    /// The share while there are requests, in steps above the lowest.
+    /// The share under load, as a number of increments above the minimum.
     steps: u32,
     has_requests: bool,
     has_backlog: bool,
@@ -74,7 +74,7 @@ impl ShareController {
 }
 
 impl Latency {
-    /// Whether requests were delayed; `None` if there were none.
+    /// Ends the period and returns whether requests were delayed, or `None` if there were no requests.
     fn end_period(&mut self, is_baseline: bool) -> Option<bool> {
         let mean = std::mem::take(&mut self.sum)
             .checked_div(std::mem::take(&mut self.count))?

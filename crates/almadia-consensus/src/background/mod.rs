@@ -1,7 +1,7 @@
-//! Paces the background work of a member, so that requests keep their latency.
+//! Throttles a member's background work to protect request latency.
 //!
-//! A job works in slices and pauses after each. All jobs together get the share of time that [`controller`] sets, and
-//! each gets at least its own minimum. On an idle member nothing pauses.
+//! Jobs run in time slices and pause after each one. [`controller`] sets the total share of time for all jobs, and each
+//! job has a guaranteed minimum. Jobs are not throttled on an idle member.
 
 mod controller;
 
@@ -20,7 +20,7 @@ const PERIOD: Duration = Duration::from_millis(100);
 /// wait does not depend on the network or the WAL.
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(25);
 
-/// The resolution of timers. Shorter pauses add up until they reach it.
+/// The timer resolution. Shorter pauses are accumulated until they reach it.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// A kind of background work.
@@ -29,7 +29,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 pub enum BackgroundJob {
     /// A snapshot or backup for a client.
     Snapshot,
-    /// A snapshot for a member that lags.
+    /// Sending a snapshot to a lagging member.
     CatchUp,
     /// Writing a checkpoint.
     Checkpoint,
@@ -54,11 +54,11 @@ impl BackgroundJob {
     }
 }
 
-/// The minimum share of a job.
+/// Determines the minimum share of time that a job is guaranteed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Urgency {
-    /// The minimum share, for work whose delay exhausts no resource.
+    /// The lowest share, for work that can be delayed without exhausting any resource.
     Low,
     /// A quarter of the time.
     Normal,
@@ -70,9 +70,9 @@ pub enum Urgency {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Foreground {
-    /// From the arrival of a log entry on this member until it is applied.
+    /// Time from the arrival of a log entry on this member until it is applied.
     Write,
-    /// The confirmation of linearizable reads.
+    /// Time to confirm a linearizable read.
     Read,
 }
 
@@ -96,7 +96,7 @@ struct JobActivity {
     total: Duration,
 }
 
-/// A slice of background work. Dropping it ends the slice, which still counts against the other jobs.
+/// A time slice of background work. If it is dropped, its duration is still charged to the shared budget.
 #[derive(Debug)]
 #[must_use]
 pub struct WorkSlice {
@@ -134,7 +134,7 @@ impl BackgroundScheduler {
         }
     }
 
-    /// Runs `work` as one slice, and pauses.
+    /// Runs `work` as one time slice, then sleeps for the resulting pause.
     pub async fn run<T>(&self, job: BackgroundJob, urgency: Urgency, work: impl Future<Output = T>) -> T {
         let slice = self.begin(job);
         let result = work.await;
@@ -145,7 +145,7 @@ impl BackgroundScheduler {
         result
     }
 
-    /// The names of the jobs that have worked since `since`.
+    /// Returns the names of the jobs that have run since `since`.
     pub fn active_since(&self, since: Instant) -> Vec<&'static str> {
         self.schedule(Instant::now())
             .active_since(since)

@@ -1,8 +1,9 @@
-//! Provides the time that members put into log entries.
+//! Provides the cluster clock, which timestamps log entries.
 //!
-//! The voters report their wall clocks in their responses to heartbeats. The leader derives one time from them ([`rules`]) and
-//! sends it with its heartbeats. Between heartbeats, and across elections, each member advances that time by its monotonic clock.
-//! No member stamps an entry with its own wall clock. Nothing that Raft guarantees depends on this module.
+//! The voters report their wall clocks in their responses to heartbeats. The leader derives one time from them
+//! ([`rules`]) and sends it with its heartbeats. Between heartbeats, and across elections, each member advances that
+//! time by its monotonic clock. No member stamps an entry with its own wall clock. Raft's safety does not depend on
+//! this module.
 
 pub(crate) mod rules;
 
@@ -16,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Maximum wait for a leader's first timestamp. If it can commit by then, proposals go without until it has one.
+/// Maximum wait for a leader's first timestamp. After that, a leader that can commit allows untimestamped proposals.
 pub(crate) const STAMP_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Returns a member's wall-clock time, in milliseconds since the Unix epoch.
@@ -51,8 +52,8 @@ impl ClusterClock {
         }
     }
 
-    /// The time in milliseconds since 1970; `None` until a leader has provided one. A correction may move it backwards, but the
-    /// log time never decreases.
+    /// Returns the time in milliseconds since the Unix epoch, or `None` until a leader has provided it. A correction
+    /// may move it backwards, but the log time never decreases.
     pub fn now_ms(&self) -> Option<u64> {
         if Mutant::OwnClockTrusted.is_planted() {
             return self.wall_ms();
@@ -76,7 +77,7 @@ impl ClusterClock {
         self.now_ms().unwrap_or(0)
     }
 
-    /// Like [`ClusterClock::wait_for_stamp_ms`], but gives up after 3 s. Only the leader of `term` may decide that.
+    /// Like [`ClusterClock::wait_for_stamp_ms`], with a 3 s timeout. Only the leader of `term` may call this.
     pub async fn stamp_ms(&self, term: Term) -> u64 {
         let stamp = timeout(STAMP_WAIT_MAX, self.wait_for_stamp_ms(term)).await;
         stamp.unwrap_or_else(|_| {
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn stamp_waits_for_leader_and_ignores_local_clock() {
+    async fn timestamp_waits_for_leader_and_ignores_local_clock() {
         let clock = clock();
         let heartbeats = async {
             clock.follow(Term(1), None);

@@ -1,19 +1,19 @@
 //! Derives the cluster's time from the voters' wall clocks and the log time.
 //!
-//! The log time never decreases, so a time that is too late does lasting harm, whereas one that is too early is corrected by the
-//! next reading. The rules prefer the second error. All values are milliseconds; "monotonic" ones have an arbitrary origin.
+//! The log time never decreases, so an overestimate persists, whereas the next reading corrects an underestimate. The
+//! rules therefore err on the early side. All values are in milliseconds; monotonic times have an arbitrary origin.
 
-/// Wall clocks that differ by no more than this agree. It is etcd's threshold for its warning about clock drift.
+/// Maximum skew at which two wall clocks are considered to agree. Matches etcd's clock drift warning threshold.
 pub(crate) const AGREEMENT_MS: u64 = 1000;
 
-/// The rate of the clock while the log time is ahead of the wall clocks. Durations stay nearly right, and the difference shrinks.
+/// Clock rate while the log time is ahead of the wall clocks. Slewing closes the gap with little effect on durations.
 const SLOWED_PERCENT: u64 = 90;
 
 /// A sole voter accepts a forward clock step larger than this only if it persists for [`STEP_CONFIRMATION_MS`].
 const STEP_MS_MAX: u64 = 30 * 24 * 3600 * 1000;
 const STEP_CONFIRMATION_MS: u64 = 10 * 60 * 1000;
 
-/// The cluster's time at one moment of this member's monotonic clock.
+/// A cluster time paired with the corresponding reading of this member's monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Anchor {
     pub(crate) time_ms: u64,
@@ -22,13 +22,13 @@ pub(crate) struct Anchor {
     pub(crate) is_slowed: bool,
 }
 
-/// The inputs of one comparison of the clocks.
+/// The inputs to one round of clock synchronization.
 #[derive(Clone, Debug)]
 pub(crate) struct Round {
     pub(crate) voters_count: usize,
-    /// The present wall clocks of the voters that respond, including the leader's.
+    /// Current wall-clock readings of the responding voters, including the leader.
     pub(crate) readings: Vec<u64>,
-    /// The voters have had enough time to respond.
+    /// Whether the deadline for the voters' responses has passed.
     pub(crate) is_overdue: bool,
     /// The latest time in the log; 0 if it has none.
     pub(crate) log_time_ms: u64,
@@ -40,7 +40,7 @@ pub(crate) struct Round {
 /// The state that the leader keeps between two rounds.
 #[derive(Debug, Default)]
 pub(crate) struct ClockRules {
-    /// The monotonic time since which a sole voter's clock has been too far ahead.
+    /// Monotonic time at which a sole voter's clock was first seen to be too far ahead.
     step_since_ms: Option<u64>,
 }
 

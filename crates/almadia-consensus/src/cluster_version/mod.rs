@@ -1,8 +1,8 @@
 //! Raises the cluster version when every member accepts a higher one.
 //!
-//! Members report their maximum in their responses to heartbeats. The leader holds the lock of membership changes from its
-//! decision until the new version is applied. So each member either took part in the decision, or is added afterwards, when the
-//! peer handshake rejects earlier releases.
+//! Members report their maximum version in heartbeat responses. The leader holds the membership change lock from its
+//! decision until the new version is applied. Every member is therefore either included in the decision or added later,
+//! when the peer handshake rejects earlier releases.
 
 mod rules;
 
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A cluster is new while its log ends before this index. Its first writes wait for the version, so that they get a time.
+/// A cluster is new below this log index. Its first writes wait for the version upgrade so that they get timestamps.
 const NEW_CLUSTER_INDEX_MAX: LogIndex = LogIndex(32);
 
 /// Maximum time that the first writes wait for an unresponsive member, which is then named in a log message.
@@ -33,7 +33,7 @@ pub struct ClusterVersionStatus {
     pub version: ClusterVersion,
     /// The highest version that this member accepts.
     pub version_max: ClusterVersion,
-    /// Why the version is not raised, as a sentence. Only the leader knows it.
+    /// A human-readable reason why the upgrade is blocked. Available only on the leader.
     pub hold: Option<String>,
 }
 
@@ -75,7 +75,7 @@ impl VersionUpgrader {
         }
     }
 
-    /// Waits until the first writes of a new cluster would follow its version in the log, or this member stops leading in `term`.
+    /// Delays a new cluster's writes until the version is decided, or this member loses leadership of `term`.
     pub(crate) async fn wait_for_first_version(&self, term: Term) {
         if !*self.delays_writes.borrow() || self.is_latest_version() {
             return;
@@ -134,7 +134,7 @@ impl VersionUpgrader {
         }
     }
 
-    /// Decides again under the lock, appends the entry, and waits until it is applied. `None` if it must be tried again.
+    /// Rechecks under the lock, appends the entry and waits until it is applied. Returns `None` if a retry is needed.
     async fn raise_version(&self, term: Term) -> Option<()> {
         let _changing = self.changing.lock().await;
         // Entries of earlier leaders may raise the version or enable a downgrade.

@@ -7,7 +7,7 @@ use std::fmt;
 /// The highest cluster version that a member accepts, as far as the leader knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Support {
-    /// The member has reported this version just now.
+    /// The member has recently reported this maximum version.
     UpTo(ClusterVersion),
     /// The member responds without a version.
     EarlierRelease,
@@ -20,14 +20,14 @@ pub(super) enum Support {
 /// Why the cluster version is not raised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum UpgradeBlocker {
-    /// etcd's Downgrade API has a target.
+    /// A downgrade is enabled through etcd's Downgrade API.
     Downgrade,
     /// The member with this name does not accept a higher version.
     Member(String, Support),
 }
 
 impl UpgradeBlocker {
-    /// Returns whether the next heartbeat may lift the hold.
+    /// Returns whether the next heartbeat may unblock the upgrade.
     pub(super) fn may_be_brief(&self) -> bool {
         matches!(self, Self::Member(_, Support::Unreachable))
     }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn hold_at_version_3_mentions_earlier_release() {
+    fn blocked_upgrade_from_version_3_mentions_earlier_release() {
         let hold = UpgradeBlocker::Member("m2".to_owned(), Support::UpTo(ClusterVersion::HISTORY));
         assert_eq!(
             hold.to_string(),

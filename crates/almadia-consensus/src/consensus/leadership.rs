@@ -7,8 +7,8 @@ use crate::{transfer, voters};
 use almadia_command::{LogIndex, MemberId, Term};
 
 impl Consensus {
-    /// Confirms that this member leads, and returns the index that a linearizable read must wait for until it is applied. It takes one
-    /// round trip to the nearest majority, and no disk write. Call it once for all reads that wait.
+    /// Confirms leadership and returns the index that must be applied before a linearizable read is served. Costs one
+    /// round trip to the nearest majority and no disk write. One call can serve all pending reads.
     ///
     /// # Errors
     /// [`ReadIndexError`].
@@ -52,8 +52,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// Asks `to` to take leadership over. Nothing happens when this member does not lead. If `to` does not take over in
-    /// time, an election follows, which this member may win.
+    /// Starts a leadership transfer to `to`. Does nothing if this member is not the leader. If the transfer times out,
+    /// an election follows, which this member may win.
     ///
     /// # Errors
     /// [`ConsensusStopped`] when consensus has ended.
@@ -61,14 +61,14 @@ impl Consensus {
         transfer::transfer_to(&self.handle, to).await
     }
 
-    /// Waits until `to` has responded to a new heartbeat and has all entries that the log has now. A transfer to any other
-    /// member would stop all writes until an election. It also returns when `to` is removed or the term ends. The
-    /// caller sets the timeout.
+    /// Waits until `to` has responded to a new heartbeat and replicated the current log, because a transfer to a
+    /// lagging or unresponsive member would block writes until the next election. Also returns if `to` is removed or
+    /// the term ends. The caller must apply a timeout.
     pub async fn wait_for_successor(&self, to: MemberId) {
         transfer::wait_for_successor(&self.handle, to).await;
     }
 
-    /// Sends a heartbeat to each peer now, because writes wait for the responses.
+    /// Sends a heartbeat to each peer immediately. Used when writes are waiting for the responses.
     pub async fn send_heartbeats(&self) {
         self.handle.send_heartbeats().await;
     }

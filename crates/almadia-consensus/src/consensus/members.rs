@@ -19,8 +19,8 @@ impl Consensus {
         change::membership_view(&self.handle)
     }
 
-    /// Applies a change, if the membership is still the one that was `seen` and this member still leads in that term. Returns
-    /// the index of its entry, once it is committed and applied here.
+    /// Applies a change if the membership still matches `seen` and this member is still the leader of that term.
+    /// Returns the index of the entry once it is committed and applied locally.
     ///
     /// # Errors
     /// [`ChangeError`].

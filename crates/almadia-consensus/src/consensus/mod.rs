@@ -69,9 +69,9 @@ pub struct Parts {
 pub struct StartOptions {
     /// This member's input to the [`ClusterClock`](crate::ClusterClock). The default is none.
     pub wall_clock: Option<WallClock>,
-    /// The cluster version is not raised above this while this member belongs to the cluster. The default is the latest.
+    /// The highest cluster version that this member accepts. Defaults to the latest.
     pub cluster_version_max: ClusterVersion,
-    /// Where large or costly batches are applied, and old entries are read. It needs timers. The default is the runtime of consensus.
+    /// Runtime for applying expensive batches and reading old entries. Needs timers. Defaults to the consensus runtime.
     pub apply_runtime: Option<Handle>,
     /// Simulates the time needed to apply entries. The default is none.
     pub apply_pace: Option<ApplyPace>,
@@ -223,12 +223,12 @@ impl Consensus {
         })
     }
 
-    /// Paces the member's background work.
+    /// Returns the scheduler for the member's background work.
     pub fn scheduler(&self) -> &BackgroundScheduler {
         self.keeper.scheduler()
     }
 
-    /// An interval whose first tick is immediate, and whose later ones coincide with those of the other tasks.
+    /// Returns an interval that ticks immediately and is then aligned with the other periodic tasks.
     pub fn ticks(&self, period: Duration) -> Interval {
         self.ticker.ticks(period)
     }
@@ -244,8 +244,8 @@ impl Consensus {
         self.handle.liveness.clock.set_wall_clock(Arc::new(clock));
     }
 
-    /// Bootstraps the cluster with these members as voters. Every initial member calls it with the same members. It does nothing
-    /// where the log already has entries, and without members.
+    /// Bootstraps the cluster with `members` as voters. Every initial member must pass the same list. Does nothing if
+    /// the log already has entries or `members` is empty.
     ///
     /// # Errors
     /// [`ConsensusStopped`] when consensus has ended.
@@ -264,7 +264,7 @@ impl Consensus {
         }
     }
 
-    /// Serves a connection that a peer opened, on any lane but `Founding` and `Forward`, which are the member's own.
+    /// Serves an inbound peer connection. The caller must handle the `Founding` and `Forward` lanes itself.
     pub fn accept(&self, lane: Lane, from: MemberId, pipe: Pipe) {
         let raft = self.handle.raft.clone();
         match lane {
@@ -318,12 +318,12 @@ impl Consensus {
         }
     }
 
-    /// Queues proposals for the log of this member as leader of `term`, in order. It waits while too much of the log is unsynced,
-    /// and in a new cluster until the leader has decided on the cluster version.
+    /// Queues proposals, in order, for this member to append as leader of `term`. Waits while too much of the log is
+    /// unsynced and, in a new cluster, until the cluster version is decided.
     ///
-    /// `rejections` receives those that were certainly not appended, because this member does not lead in that term. The outcome of
-    /// each other one comes to its origin through [`ApplySink::applied`]; a proposal that is not there when an entry of a later
-    /// term is will never be applied.
+    /// `rejections` receives the proposals that were not appended because this member is not the leader of `term`. All
+    /// other outcomes reach the proposer through [`ApplySink::applied`]. Once an entry of a later term is applied, any
+    /// proposal that is still pending will never be applied.
     ///
     /// # Errors
     /// [`ConsensusStopped`] when consensus has ended; then the outcome of the proposals is unknown.
@@ -353,7 +353,7 @@ impl Consensus {
         self.group_commit.delay
     }
 
-    /// Waits until the log has capacity; false when this member stops leading in `term` before that.
+    /// Waits until the log has capacity. Returns false if this member loses leadership of `term` first.
     async fn wait_for_disk(&self, term: Term) -> bool {
         let mut standing = self.standing();
         tokio::select! {
@@ -368,7 +368,7 @@ impl Consensus {
         self.handle.view()
     }
 
-    /// A handle that loads the newest view at any time.
+    /// Returns a handle for loading the latest view.
     pub fn newest_view(&self) -> NewestView {
         self.state.newest.clone()
     }
@@ -410,12 +410,12 @@ impl Consensus {
         self.state.purge_guards.purgeable()
     }
 
-    /// The size of the largest snapshot that fits on a follower which has just rejected one from this member for lack of disk space.
+    /// Returns the space available for a snapshot on a follower that recently rejected one for lack of disk space.
     pub fn snapshot_bytes_max(&self) -> Option<u64> {
         self.state.shortage.available_bytes()
     }
 
-    /// Drops a slice of compacted versions between two batches. Returns true if more remain.
+    /// Drops a bounded number of compacted versions between apply batches. Returns true if more remain.
     ///
     /// # Errors
     /// [`ConsensusStopped`] if consensus has stopped.
@@ -435,11 +435,11 @@ impl Consensus {
         self.rejects_entries.send_replace(!takes);
     }
 
-    /// As leader, sends the newest state to a member, and returns its index when the member has installed it. A member that has
-    /// applied as much already keeps its own.
+    /// Sends a snapshot of the leader's latest state to a member and returns its index once it is installed. A member
+    /// that has already applied that index keeps its own state.
     ///
     /// # Errors
-    /// A message: the member is unknown, cannot be reached, or rejected the snapshot.
+    /// Fails if the member is unknown or unreachable, or rejects the snapshot.
     pub async fn send_state_to(&self, member: MemberId) -> Result<LogIndex, String> {
         let members = self.members();
         let target = members

@@ -27,11 +27,11 @@ impl Consensus {
         self.metrics.sent.subscribe()
     }
 
-    /// Whether there is proof of a leader: this member has had a message from one within two of the longest election
-    /// timeouts, or leads itself and a majority has responded to it within that time.
+    /// Returns whether a leader is known to be alive: within twice the maximum election timeout, this member has
+    /// received a message from a leader or, as leader, responses from a majority. Cheap to call.
     ///
-    /// [`LeaderState::leader`] proves nothing: it stays set on a follower after its
-    /// leader crashed with the rest of the majority, and on an isolated leader. Cheap.
+    /// In contrast, [`LeaderState::leader`] stays set on an isolated leader, and on a follower after a majority that
+    /// includes the leader has crashed.
     pub fn has_leader(&self) -> bool {
         // With a majority alive another leader would have sent a heartbeat by then.
         let age_max = self.handle.election_max() * 2;
@@ -66,7 +66,7 @@ impl Consensus {
         self.handle.liveness.health()
     }
 
-    /// Whether a peer has responded to this member lately. Only leaders and members without a leader send requests.
+    /// Returns whether a peer has responded recently. Only leaders and leaderless members send requests.
     pub fn is_reachable(&self, peer: MemberId) -> bool {
         // A leader without a majority pauses its heartbeats for two leases at a time.
         self.handle

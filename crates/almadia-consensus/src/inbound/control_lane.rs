@@ -1,4 +1,4 @@
-//! Responds to a peer's votes, heartbeats and transfers of leadership.
+//! Handles vote, heartbeat and leadership transfer requests from a peer.
 
 use crate::elections::RestartVoteDelay;
 use crate::error::to_text;
@@ -23,14 +23,14 @@ use openraft::raft::{
 use openraft::type_config::TypeConfigExt;
 use std::sync::Arc;
 
-/// The requests that a control connection has carried.
+/// Classifies a control connection by the requests received on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControlTraffic {
     OnlyReads,
     Others,
 }
 
-/// The parts of consensus that respond on the control lane. Cheap to clone.
+/// Handles requests on the control lane. Cheap to clone.
 #[derive(Clone)]
 pub struct ControlService {
     pub(crate) raft: Raft,
@@ -100,7 +100,7 @@ impl ControlService {
         response.unwrap_or_else(ResponseKind::Unable)
     }
 
-    /// Waits for the delay after a restart, unless the leader itself transfers its leadership.
+    /// Handles a vote request after the restart delay, which is skipped for a leadership transfer.
     async fn vote(&self, wire: WireVoteRequest) -> Result<ResponseKind, String> {
         if !wire.leadership_transfer {
             self.vote_delay.wait().await;

@@ -16,9 +16,9 @@ pub(crate) struct HeartbeatResponse {
     pub(crate) term: Term,
     pub(crate) sent_at: Instant,
     pub(crate) received_at: Instant,
-    /// The peer grants no vote for one lease, counted from a moment after `sent_at`.
+    /// Whether the peer promises not to vote for at least one lease duration after `sent_at`.
     pub(crate) grants_lease: bool,
-    /// `None` from a release that does not report it.
+    /// The peer's health, or `None` if its release does not report it.
     pub(crate) health: Option<PeerHealth>,
     /// Lower bound on the peer's clock skew from this member. It is negative if the peer is behind.
     pub(crate) clock_skew_ms: Option<i64>,
@@ -36,7 +36,7 @@ impl HeartbeatResponse {
 
 #[derive(Debug, Default)]
 struct Contact {
-    /// The last response of any kind.
+    /// Time of the last response of any kind.
     reachable_at: Option<Instant>,
     heartbeat: Option<HeartbeatResponse>,
     /// The term and the send time of the newest heartbeat for which the peer granted the lease.
@@ -54,7 +54,7 @@ impl PeerContacts {
         self.lock().entry(peer).or_default().reachable_at = Some(Instant::now());
     }
 
-    /// Records a response, however late. It proves the lease only for the time when the heartbeat was sent.
+    /// Records a response, even a late one. The lease that it grants starts at the heartbeat's send time.
     pub(crate) fn record_heartbeat(&self, peer: u64, response: HeartbeatResponse) {
         let mut contacts = self.lock();
         let contact = contacts.entry(peer).or_default();
@@ -75,7 +75,7 @@ impl PeerContacts {
         self.lock().entry(peer).or_default().higher_vote = Some(vote);
     }
 
-    /// A vote of the peer that supersedes `own`.
+    /// Returns the peer's vote if it is higher than `own`.
     pub(crate) fn higher_vote(&self, peer: u64, own: &RaftVote) -> Option<RaftVote> {
         self.lock().get(&peer)?.higher_vote.filter(|vote| vote > own)
     }
@@ -91,8 +91,8 @@ impl PeerContacts {
         at.is_some_and(|at| at.elapsed() <= age_max)
     }
 
-    /// Whether `leader` and the peers that granted it the lease for a heartbeat of `term` sent less than `age_max` ago
-    /// are a majority.
+    /// Returns whether a majority, including `leader`, granted the lease for heartbeats sent in `term` within
+    /// `age_max`.
     pub(crate) fn confirmed_since(
         &self,
         voters: &[BTreeSet<u64>],

@@ -10,8 +10,8 @@ use std::time::Duration;
 /// Minimum age at which a write can count as stalled.
 const STALL_MIN: Duration = Duration::from_millis(1500);
 
-/// On equal disks one member's write can take this many times as long as another's: it waits for the sync in progress,
-/// for three syncs that start a WAL segment, and for its own.
+/// Maximum ratio between write latencies on identical disks. In the worst case, a write waits for the sync in progress,
+/// three syncs to create a WAL segment, and its own sync.
 const STALL_FACTOR: u32 = 5;
 
 /// Age at which a write counts as stalled regardless of the other members.
@@ -29,7 +29,7 @@ pub struct Health {
     pub low_on_space: bool,
     /// The memory budget, or the memory of the machine, is nearly used up.
     pub low_on_memory: bool,
-    /// Among healthy voters, the one with the highest priority leads.
+    /// Leadership priority. The healthy voter with the highest priority becomes the leader.
     pub leader_priority: u32,
     /// A problem that a majority does not share, if any. A leader with a problem transfers its leadership.
     pub problem: Option<HealthProblem>,
@@ -113,7 +113,7 @@ pub struct Resources {
     pub declines_leadership: bool,
 }
 
-/// A peer's health as it reports it with each response to a heartbeat.
+/// The health that a peer reports in each heartbeat response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PeerHealth {
     pub(crate) sync_latency: Duration,
@@ -136,7 +136,7 @@ pub(crate) struct QuorumHealth {
     pub(crate) has_capacity: bool,
 }
 
-/// Whether a write of this age shows a stalled disk. `quorum` is `None` while there is no leader with a majority.
+/// Returns whether an unsynced write of this age indicates a stall. `quorum` is `None` without an active leader.
 pub(crate) fn is_stalled(unsynced_age: Duration, quorum: Option<QuorumHealth>) -> bool {
     let limit = match quorum {
         _ if Mutant::StallJudgedAlone.is_planted() => STALL_MIN,

@@ -1,7 +1,7 @@
-//! Keeps the cluster available while disks and links are slow rather than dead.
+//! Keeps the cluster available when disks or network links are slow.
 //!
-//! Nothing here decides what is committed. The only input to safety is [`PeerContacts::confirmed_since`], on which the
-//! leader lease rests. `docs/internals/health.md` describes the design.
+//! This module does not affect what is committed. Only [`PeerContacts::confirmed_since`] is safety-critical, because
+//! the leader lease depends on it. `docs/internals/health.md` describes the design.
 
 mod applies;
 mod contacts;
@@ -40,7 +40,7 @@ pub enum LeaderLossCause {
     Timeout,
 }
 
-/// The measurements that the parts of consensus share.
+/// Health and latency measurements shared by the consensus tasks.
 #[derive(Debug)]
 pub(crate) struct Liveness {
     pub(crate) syncs: SyncMonitor,
@@ -49,7 +49,7 @@ pub(crate) struct Liveness {
     pub(crate) contacts: PeerContacts,
     pub(crate) clock: ClusterClock,
     pub(crate) rollbacks: Rollbacks,
-    /// The leader lease that followers grant. It never adapts.
+    /// The fixed duration of the leader lease that followers grant.
     pub(crate) lease: Duration,
     state: Mutex<LivenessState>,
 }
@@ -59,7 +59,7 @@ struct LivenessState {
     /// Result of the last health check.
     health: Health,
     declines_leadership: bool,
-    /// Computed here while this member leads, and received with heartbeats otherwise.
+    /// The majority's health, computed locally on the leader and received in heartbeats on other members.
     quorum: Option<(QuorumHealth, Instant)>,
     leader_loss: Option<(Term, LeaderLossCause)>,
 }
@@ -82,7 +82,7 @@ impl Liveness {
         self.state().health
     }
 
-    /// Stores the result of a health check, and returns it with the leader priority, which a check does not change.
+    /// Stores and returns the result of a health check, preserving the leader priority.
     pub(crate) fn set_health(&self, health: Health, declines_leadership: bool) -> Health {
         let mut state = self.state();
         state.declines_leadership = declines_leadership;
@@ -97,7 +97,7 @@ impl Liveness {
         self.state().health.leader_priority = priority;
     }
 
-    /// This member's health as it reports it to the leader.
+    /// Returns the health to report to the leader.
     pub(crate) fn report(&self) -> PeerHealth {
         let (unsynced_age, sync_latency) = self.syncs.sample();
         let state = self.state();
@@ -111,7 +111,7 @@ impl Liveness {
         }
     }
 
-    /// The health of the healthiest majority, if it is known from the last two leases.
+    /// Returns the health of the healthiest majority, if it was updated within two lease durations.
     pub(crate) fn quorum(&self) -> Option<QuorumHealth> {
         let (quorum, at) = self.state().quorum?;
         (at.elapsed() <= self.lease * 2).then_some(quorum)
@@ -121,14 +121,14 @@ impl Liveness {
         self.state().quorum = Some((quorum, Instant::now()));
     }
 
-    /// The last known round trip from a leader to a majority. It outlives the leader, because elections need it, and is
-    /// capped at one lease, because one response after a network outage says nothing about the link.
+    /// Returns the last known round-trip time from a leader to a majority. It is kept for elections after the leader is
+    /// lost, and capped at the lease duration because a response delayed by an outage is not representative.
     pub(crate) fn round_trip(&self) -> Duration {
         let known = self.state().quorum.map(|(quorum, _)| quorum.round_trip);
         known.unwrap_or_default().min(self.lease)
     }
 
-    /// Records why the leader of `term` may be lost. A transfer explains the closed connection that may follow it.
+    /// Records a possible cause for losing the leader of `term`. A transfer takes precedence over a closed connection.
     pub(crate) fn suspect_leader(&self, term: Term, cause: LeaderLossCause) {
         let mut state = self.state();
         if state.leader_loss != Some((term, LeaderLossCause::Transfer)) {
@@ -136,7 +136,7 @@ impl Liveness {
         }
     }
 
-    /// Withdraws the suspicion of a closed connection: the leader of `term` has sent a heartbeat since.
+    /// Clears a recorded connection loss, because the leader of `term` has since sent a heartbeat.
     pub(crate) fn clear_suspicion(&self, term: Term) {
         let closed = (term, LeaderLossCause::ConnectionClosed);
         self.state().leader_loss.take_if(|loss| *loss == closed);

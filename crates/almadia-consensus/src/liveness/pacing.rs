@@ -1,9 +1,9 @@
 //! Delays campaigns until the election in progress has had time to finish.
 //!
-//! openraft starts a pre-vote round after a fixed, randomized timeout. On slow disks that is shorter than an election, and
-//! each new term would cancel the one before it. So a member sends no pre-votes for a time that follows the measured sync
-//! time and round trip and grows with each failed election, and grants none right after it has voted. Withholding a
-//! pre-vote is always safe.
+//! openraft starts a pre-vote round after a fixed, randomized timeout. On slow disks an election takes longer than
+//! that, so each new term would cancel the previous one. A member therefore delays its pre-votes based on the measured
+//! sync and round-trip times, backs off after each failed election, and rejects pre-votes just after it has voted.
+//! Withholding a pre-vote is always safe.
 
 use crate::settings::Settings;
 use almadia_command::planted::Mutant;
@@ -27,7 +27,7 @@ pub(crate) struct CampaignPacing {
 
 #[derive(Debug, Default)]
 struct PacingState {
-    /// The terms that this member has voted in since it last knew a leader.
+    /// Number of terms in which this member has voted since it last had a leader.
     elections: u32,
     campaign_at: Option<Instant>,
     grant_at: Option<Instant>,
@@ -53,8 +53,8 @@ impl CampaignPacing {
         state.grant_at = Some(now + round_trip + self.heartbeat_interval);
     }
 
-    /// Records that a leader was established. Its heartbeats may have been skipped while this member waited for its
-    /// disk, so the next two get time to arrive.
+    /// Records that a leader was elected, and waits two more heartbeats before campaigning, because earlier ones may
+    /// have been skipped while this member was blocked on its disk.
     pub(crate) fn leader_established(&self) {
         *self.state() = PacingState {
             campaign_at: Some(Instant::now() + 2 * self.heartbeat_interval),

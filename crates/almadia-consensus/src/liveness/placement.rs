@@ -1,6 +1,6 @@
 //! Decides when a leader transfers its leadership, and to which voter.
 //!
-//! Health comes before priority: only a healthy voter that keeps up with the log can be a successor.
+//! Health takes precedence over priority: only a healthy, caught-up voter can be a successor.
 
 use super::health::{Health, HealthProblem, PeerHealth, QuorumHealth};
 use almadia_command::planted::Mutant;
@@ -9,20 +9,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A problem must last this long. When all members fill up together, the others report it within this time.
+/// Minimum duration of a problem before a transfer, so that members with the same problem have time to report it.
 const PROBLEM_MIN: Duration = Duration::from_millis(500);
 
-/// A voter with a higher priority must be eligible for this long, so that one that keeps failing does not keep winning.
+/// Minimum time that a higher-priority voter must be eligible, so that a flapping voter does not cause transfers.
 const STABLE_MIN: Duration = Duration::from_secs(10);
 
-/// On slower disks, other voters campaign before the successor has synced its log and its vote. If one of them wins, it
-/// would start the next transfer, so priorities wait until the disks are faster.
+/// Maximum sync latency for priority-based transfers. On slower disks, another voter could win the election before the
+/// successor has synced its log and vote, which would trigger yet another transfer.
 const PRIORITY_SYNC_MAX: Duration = Duration::from_millis(250);
 
-/// A successor's syncs may take this much longer than twice those of a majority.
+/// A successor's sync latency may be at most twice the majority's plus this margin.
 const SYNC_SLACK: Duration = Duration::from_millis(250);
 
-/// A successor may need this much longer than a majority to persist an entry.
+/// Maximum replication lag of a successor relative to the majority.
 const LAG_SLACK: Duration = Duration::from_secs(1);
 
 /// A voter that responds to the leader's heartbeats.
@@ -50,7 +50,7 @@ pub(crate) enum TransferReason {
     Priority,
 }
 
-/// A leader's observations during its term.
+/// Per-term state from which the leader decides on a leadership transfer.
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
     problem_since: Option<Instant>,
@@ -65,7 +65,7 @@ struct VoterHistory {
 }
 
 impl Placement {
-    /// Takes the current state, with `last` as the end of the leader's log, and returns the transfer that is due.
+    /// Updates the state and returns the transfer to start, if any. `last` is the leader's last log index.
     pub(crate) fn decide(
         &mut self,
         own: &Health,

@@ -10,7 +10,7 @@ pub(crate) fn is_majority(voters: &[BTreeSet<u64>], counts: impl Fn(u64) -> bool
     !voters.is_empty() && voters.iter().all(has_majority)
 }
 
-/// The lowest bound that the values of a majority stay within; `None` when no majority has a value.
+/// Returns the smallest upper bound on the values of a majority, or `None` if no majority has values.
 pub(crate) fn majority_bound<T: Copy + Ord>(
     voters: &[BTreeSet<u64>],
     value: impl Fn(u64) -> Option<T>,

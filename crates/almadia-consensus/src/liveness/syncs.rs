@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Unsynced entries stay in memory. At this size the member accepts no more until its disk catches up. Without a bound,
-/// a leader with a slow disk would grow for as long as its followers commit without it.
+/// Maximum size of unsynced entries, which are held in memory. Appends wait at this limit. Without it, the memory of a
+/// leader with a slow disk would grow without bound while its followers commit.
 const UNSYNCED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The sync latency is the longest wait that was sampled in this time, or in up to twice this time.
+/// The reported sync latency is the maximum over the current and previous window of this length.
 const LATENCY_WINDOW: Duration = Duration::from_secs(3);
 
 /// The queue of unsynced writes.
@@ -29,7 +29,7 @@ struct SyncQueue {
     /// When each write was submitted, and its size, oldest first.
     writes: VecDeque<(Instant, usize)>,
     bytes: usize,
-    /// openraft waits for a vote or a truncation to be synced, and processes no message meanwhile.
+    /// Whether openraft is blocked on the sync of a vote or truncation, and therefore processes no messages.
     is_blocking: bool,
     window_started_at: Option<Instant>,
     /// The longest sampled wait in the previous window and in the current one.
@@ -55,7 +55,7 @@ impl SyncMonitor {
         self.change(|queue| queue.bytes -= queue.writes.pop_front().map_or(0, |(_, bytes)| bytes));
     }
 
-    /// Runs a write that openraft waits for.
+    /// Runs a write and marks openraft as blocked until it completes.
     pub(crate) async fn blocking<T>(&self, write: impl Future<Output = T>) -> T {
         self.submitted(0);
         self.queue().is_blocking = true;
@@ -65,7 +65,7 @@ impl SyncMonitor {
         result
     }
 
-    /// Whether openraft waits for the disk now.
+    /// Returns whether openraft is currently blocked on the disk.
     pub(crate) fn is_blocking(&self) -> bool {
         self.queue().is_blocking
     }
@@ -85,7 +85,7 @@ impl SyncMonitor {
         }
     }
 
-    /// Returns the age of the oldest unsynced write, and the highest such age of the last seconds.
+    /// Returns the age of the oldest unsynced write and the recent maximum of that age.
     pub(crate) fn sample(&self) -> (Duration, Duration) {
         let (mut queue, now) = (self.queue(), Instant::now());
         let age = queue.writes.front().map_or(Duration::ZERO, |(at, _)| now - *at);

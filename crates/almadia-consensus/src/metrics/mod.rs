@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 metrics! {
-    /// Metrics of consensus since its start.
+    /// Consensus metrics since startup.
     #[derive(Debug)]
     pub struct RaftMetrics {
         pub leader_changes: Counter
@@ -42,13 +42,13 @@ metrics! {
             => "etcd_server_snapshot_apply_in_progress_total", "1 if the server is applying the incoming snapshot. 0 if none.";
         /// Applied commands.
         pub commands: CommandMetrics;
-        /// Entries in this member's log, synced or not.
+        /// Times at which entries were appended to the local log, before being synced.
         pub received: IndexTimeline;
-        /// Entries synced here.
+        /// Times at which entries were synced locally.
         pub persisted: IndexTimeline;
-        /// Entries known to be committed.
+        /// Times at which entries became known to be committed.
         pub committed: IndexTimeline;
-        /// Entries applied and visible to readers.
+        /// Times at which entries were applied and became visible to readers.
         pub applied: IndexTimeline;
         /// Snapshots sent successfully, and the last receiver.
         pub(crate) sent: watch::Sender<SnapshotsSent>;
@@ -107,7 +107,7 @@ impl RaftMetrics {
         peers.entry(peer).or_default().clone()
     }
 
-    /// The metrics of all peers that have any.
+    /// Returns the metrics recorded for each peer.
     pub fn peers(&self) -> Vec<(MemberId, Arc<PeerMetrics>)> {
         let peers = self.peers.lock().expect("no panic while the peers are locked");
         peers.iter().map(|(id, metrics)| (*id, metrics.clone())).collect()

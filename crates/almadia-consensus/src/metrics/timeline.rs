@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-/// The maximum number of samples. There is one for each group of entries, not for each entry, and a slow request
-/// looks up its entry at once.
+/// Maximum number of samples. Few are needed, because there is one per batch of entries and a slow request looks up its
+/// entry immediately.
 const SAMPLES_MAX: usize = 1024;
 
 /// Recent times at which entries reached a stage, such as persisted or committed.

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 #[derive(Clone)]
 pub struct CurrentPeerAddress {
     pub(super) known: PeerAddress,
-    /// Set as soon as openraft runs.
+    /// openraft's metrics, set once it has started.
     pub(super) running: Arc<OnceLock<MetricsReceiver>>,
 }
 

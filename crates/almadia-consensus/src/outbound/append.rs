@@ -31,7 +31,7 @@ const BATCHES_IN_FLIGHT_MAX: usize = 64;
 /// Maximum bytes in flight, which bounds the memory of a follower with a slow disk.
 const BYTES_IN_FLIGHT_MAX: usize = 8 * 1024 * 1024;
 
-/// A stream without a response for this long is abandoned, unless the peer reports that it is waiting for its disk.
+/// Response timeout for a stream. It is suspended while the peer reports pending disk syncs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) type AppendStream<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RpcError>>;
@@ -54,9 +54,9 @@ struct AppendSession<'s, S> {
     /// A batch that waits for capacity in the pipe.
     outgoing: Option<Bytes>,
     commit_delay: CommitDelay,
-    /// A batch without entries, and when it is sent unless a later batch replaces it.
+    /// A delayed empty batch and its send deadline. A later batch replaces it.
     delayed: Option<(AppendEntriesRequest<Types>, Instant)>,
-    /// The size of each batch in flight, in order, and the index before its entries.
+    /// The size and previous log index of each in-flight batch, in send order.
     in_flight: VecDeque<(usize, LogIndex)>,
     in_flight_bytes: usize,
     started_at: Instant,
@@ -132,7 +132,7 @@ where
         session
     }
 
-    /// Sends or delays openraft's next batch. Its commit index is no lower than that of a delayed one, which it replaces.
+    /// Sends or delays the next batch. It supersedes any delayed batch, whose commit index cannot be higher.
     fn on_batch(&mut self, batch: AppendEntriesRequest<Types>) {
         self.delayed = None;
         match self.commit_delay.until(&batch, Instant::now()) {
@@ -204,8 +204,8 @@ where
         }
     }
 
-    /// openraft also sends a commit index in a short stream of its own, at a position that may be long purged. Such a
-    /// stream delays a purge only if it hangs, because the next stream waits for it.
+    /// Returns whether this stream blocks a purge. openraft also opens short commit-only streams, possibly at a purged
+    /// index. Those block a purge only if they hang, because the next stream waits for them.
     fn delays_purge(&self) -> bool {
         let is_overtaken = |(_, last): &(usize, LogIndex)| self.shared.purge_guards.is_overtaken(*last);
         self.in_flight.front().is_some_and(is_overtaken) && self.started_at.elapsed() >= PURGE_DELAY_MAX

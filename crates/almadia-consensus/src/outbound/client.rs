@@ -79,7 +79,7 @@ pub struct PeerClient {
     pub(super) metrics: Arc<RaftMetrics>,
     /// An idle append connection, kept for reuse after a stream ended cleanly.
     pub(super) append: Option<Pipe>,
-    /// Heartbeats go over the control link, so that entries never delay them.
+    /// Whether this client sends heartbeats, which use the control link so that entries never delay them.
     pub(super) heartbeats: bool,
 }
 

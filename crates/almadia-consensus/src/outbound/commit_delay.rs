@@ -1,8 +1,7 @@
 //! Decides whether to delay a commit index so that it piggybacks on later entries.
 //!
-//! A batch without entries costs two frames and two wake-ups. It is delayed only while entries follow each commit
-//! closely, and never when it commits the follower's own proposal or a membership. A read on the follower may wait for
-//! it.
+//! An empty batch costs two frames and two wake-ups. It is delayed only while new entries closely follow each commit,
+//! and never if it commits the follower's own proposal or a membership. The delay can affect reads on the follower.
 
 use crate::raft::{Payload, RaftEntry, RaftLogId, Types};
 use almadia_command::MemberId;
@@ -11,13 +10,13 @@ use openraft::raft::AppendEntriesRequest;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest wait, before tokio rounds it up to its next millisecond. Watchers on the follower wait as long.
+/// Maximum delay, which tokio rounds up to the next millisecond. It also delays watch events on the follower.
 pub(super) const COMMIT_DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// Commit delay state for one follower's stream.
 pub(super) struct CommitDelay {
     follower: MemberId,
-    /// The last entry that the follower awaits, until it was sent a commit index that covers the entry.
+    /// The last entry whose commit the follower is waiting for. Cleared once that commit index is sent.
     awaited: Option<RaftLogId>,
     /// Arrival time of the first empty batch since the last batch with entries.
     committed_at: Option<Instant>,
@@ -35,7 +34,7 @@ impl CommitDelay {
         }
     }
 
-    /// Takes each batch in order, and returns how long it may wait; `None` if it must be sent now.
+    /// Returns the send deadline for a batch, or `None` to send it immediately. Call it for each batch in order.
     pub(super) fn until(&mut self, batch: &AppendEntriesRequest<Types>, now: Instant) -> Option<Instant> {
         let is_awaited = self.awaited.is_some();
         if let Some(entry) = batch.entries.iter().rfind(|entry| self.awaits(entry)) {

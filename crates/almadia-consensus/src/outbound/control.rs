@@ -13,17 +13,17 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-/// After a failed dial, the next one waits this long: heartbeats alone would otherwise dial 20 times a second.
+/// Backoff after a failed dial. Without it, heartbeats would trigger 20 dials per second.
 const REDIAL_DELAY: Duration = Duration::from_millis(100);
 
 type PendingRequests = Arc<Mutex<BTreeMap<u64, oneshot::Sender<ResponseKind>>>>;
 
-/// The link to each peer that openraft has had a client for. Clones share them.
+/// The control links by peer ID, created with openraft's clients and shared between clones.
 #[derive(Clone, Default)]
 pub struct ControlLinks(Arc<Mutex<BTreeMap<u64, Arc<ControlLink>>>>);
 
 impl ControlLinks {
-    /// The link to a peer.
+    /// Returns the link to a peer, if there is one.
     pub fn get(&self, peer: u64) -> Option<Arc<ControlLink>> {
         self.lock().get(&peer).cloned()
     }
@@ -60,7 +60,7 @@ struct OpenConnection {
 
 /// Whether a request can be sent without dialling.
 enum LinkStatus {
-    /// The connection, and the number for the request.
+    /// The open connection and the sequence number for the request.
     Connected(OpenConnection, u64),
     /// A dial failed less than [`REDIAL_DELAY`] ago.
     RecentlyFailed(RpcError),
@@ -68,7 +68,7 @@ enum LinkStatus {
 }
 
 impl ControlLink {
-    /// A link that is not connected yet.
+    /// Creates a link that connects on first use.
     pub fn new(peer_address: CurrentPeerAddress, network: Arc<dyn PeerNetwork>) -> Self {
         Self {
             peer_address,

@@ -6,12 +6,12 @@ use openraft::errors::{NetworkError, RPCError, Unreachable};
 
 pub(crate) type RpcError = RPCError<Types>;
 
-/// The peer cannot be reached: openraft waits before it tries again.
+/// Returns the error for an unreachable peer, which makes openraft back off before retrying.
 pub(super) fn unreachable_peer(error: &DialError) -> RpcError {
     RPCError::Unreachable(Unreachable::from_string(error))
 }
 
-/// The connection failed or the response is invalid: openraft may try again at once.
+/// Returns the error for a failed connection or invalid response, which openraft may retry immediately.
 pub(super) fn network_error(reason: &str) -> RpcError {
     RPCError::Network(NetworkError::from_string(reason))
 }

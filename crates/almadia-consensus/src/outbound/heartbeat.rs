@@ -1,9 +1,9 @@
 //! Sends heartbeats without waiting for the previous response, and counts late responses.
 //!
-//! openraft sends one heartbeat at a time and waits one interval for its response. On a longer round trip it would never
-//! see one. So each heartbeat runs in a task of its own, and openraft is told that the peer responds whenever any response
-//! has arrived within one lease. That makes openraft's record of acknowledgements too recent to prove anything: it only decides whether
-//! the leader accepts writes and keeps sending heartbeats. The leader lease uses the real send times in
+//! openraft sends one heartbeat at a time and waits one interval for the response, so on a slower link every heartbeat
+//! would time out. Instead, each heartbeat runs in its own task, and success is reported to openraft if any response
+//! arrived within one lease duration. openraft's acknowledgement times are therefore optimistic, and decide only
+//! whether the leader accepts writes and keeps sending heartbeats. The leader lease uses the actual send times in
 //! [`PeerContacts`](crate::liveness::PeerContacts).
 
 use super::client::{PeerClient, PeerRequests};
@@ -118,8 +118,7 @@ async fn exchange(
     Ok(response)
 }
 
-/// The smallest skew that explains a peer's clock reading, which it took at an unknown moment of the round trip that ended
-/// at `own_ms`.
+/// Returns the minimum clock skew consistent with a peer's reading during a round trip that ended at `own_ms`.
 fn clock_skew_ms(peer_ms: u64, own_ms: u64, round_trip: Duration) -> i64 {
     let sent_ms = own_ms.saturating_sub(u64::try_from(round_trip.as_millis()).unwrap_or(u64::MAX));
     let skew = i128::from(peer_ms) - i128::from(peer_ms.clamp(sent_ms, own_ms));

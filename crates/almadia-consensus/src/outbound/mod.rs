@@ -1,7 +1,7 @@
 //! Sends openraft's requests to peers.
 //!
-//! Each peer has one control link for votes and heartbeats, one for reads, one append stream, and one snapshot stream when it is needed.
-//! A peer that cannot be reached is an error, never a vote.
+//! Each peer has a control link for votes and heartbeats, another for reads, an append stream and, on demand, a
+//! snapshot stream. An unreachable peer is reported as an error, never as a vote response.
 
 mod address;
 mod append;
@@ -62,7 +62,7 @@ pub struct Outbound {
 }
 
 impl Outbound {
-    /// A factory that connects through `network`.
+    /// Creates a client factory that connects through `network`.
     pub fn new(
         own: MemberId,
         network: Arc<dyn PeerNetwork>,
@@ -85,7 +85,7 @@ impl Outbound {
         }
     }
 
-    /// A second control link to each peer, which only confirms reads.
+    /// Returns the control links that are dedicated to confirming reads.
     pub fn read_links(&self) -> ControlLinks {
         self.read_links.clone()
     }

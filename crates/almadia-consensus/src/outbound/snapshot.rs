@@ -1,7 +1,7 @@
-//! Sends a snapshot: the newest state as immutable files, read piece by piece.
+//! Sends a snapshot of the latest state by streaming its immutable files in chunks.
 //!
-//! The receiver keeps the files of an interrupted transfer and reports them, so that only the missing bytes are sent. A receiver without
-//! the disk space reports how much it has; the leader then removes the garbage from its files, and may compact its history.
+//! The receiver keeps and reports the files of an interrupted transfer, so only the missing bytes are resent. If it
+//! lacks disk space, it reports how much is free; the leader then garbage-collects its files and may compact history.
 
 use crate::background::{BackgroundJob, Urgency};
 use crate::network::Pipe;
@@ -19,22 +19,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Bytes of one chunk: large enough to be cheap, small enough that other peers' frames get through.
+/// Chunk size: large enough to amortize the overhead, and small enough not to delay frames for other peers.
 const CHUNK_BYTES: usize = 512 * 1024;
 
-/// The pause after a receiver has reported too little space: openraft tries again at once, and each attempt makes a checkpoint.
+/// Backoff after a receiver reports insufficient space. openraft retries immediately, with a checkpoint each time.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Lifetime of a low-space report, unless a snapshot is delivered earlier.
 const SHORTAGE_LIFETIME: Duration = Duration::from_secs(5);
 
-/// A transfer without progress for this long is abandoned. A receiver that resumes first verifies the files that it has.
+/// Timeout for a transfer without progress. It allows a resuming receiver to verify its existing files first.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How long to wait for the reason after a receiver has stopped reading.
+/// Timeout for the receiver's error message after it has stopped reading.
 const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Earlier releases report a full disk only by the system's message, in the middle of a transfer.
+/// The OS error text that is the only sign of a full disk from earlier releases, which send it mid-transfer.
 const NO_SPACE_TEXT: &str = "No space left";
 
 /// The resources needed to send this member's snapshots.
@@ -51,7 +51,7 @@ pub struct StateSource {
 }
 
 impl StateSource {
-    /// A source without purge guards or reports.
+    /// Creates a source with no purge guards or low-space reports.
     pub fn new(keeper: StorageHandle, newest: NewestView) -> Self {
         Self {
             keeper,
@@ -62,7 +62,7 @@ impl StateSource {
     }
 }
 
-/// The last report of a receiver that a snapshot does not fit on its disk. Clones share it.
+/// The latest report from a receiver with insufficient disk space for a snapshot. Shared between clones.
 #[derive(Clone, Debug, Default)]
 pub struct ReportedShortage(Arc<Mutex<Option<(u64, Instant)>>>);
 
@@ -81,7 +81,7 @@ impl ReportedShortage {
 /// Why a transfer has failed.
 struct TransferFailure {
     reason: String,
-    /// If the cause is the receiver's disk space: the size of the largest snapshot that would fit.
+    /// Space available for a snapshot on the receiver, if the transfer failed for lack of disk space.
     available_bytes: Option<u64>,
 }
 
@@ -119,8 +119,8 @@ pub async fn send(
     Err(StreamingError::Network(NetworkError::from_string(reason)))
 }
 
-/// Makes the next snapshot smaller: the garbage collection leaves segments alone that are less than half dead. Costs nothing when no
-/// compaction has happened since the last call. After an error the next snapshot is offered as it is.
+/// Shrinks the next snapshot by rewriting the segments that regular garbage collection skips (less than half dead).
+/// Does nothing if there was no compaction since the last call. On error, the snapshot is sent at its current size.
 async fn remove_garbage(state: &StateSource) {
     let compacted = state.newest.load().compacted();
     loop {
@@ -138,7 +138,7 @@ async fn remove_garbage(state: &StateSource) {
     }
 }
 
-/// `sent_bytes` counts the bytes of the files that the receiver has, or that were sent to it.
+/// Transfers one snapshot. `sent_bytes` includes the file bytes that the receiver already had.
 async fn transfer(
     mut pipe: Pipe,
     vote: RaftVote,

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 const SILENT: Duration = Duration::from_secs(3600);
 
 /// Runs a round and returns its result, the voters queried and its duration. `answer` gives each voter's delay and
-/// whether it has the term.
+/// whether it is in the leader's term.
 async fn round(
     rounds: &ReadRounds,
     voters: &[BTreeSet<u64>],

@@ -115,7 +115,7 @@ pub fn encode_response(response: &StreamAppendResult<Types>) -> Bytes {
     frame.freeze()
 }
 
-/// The reverse of [`encode_response`].
+/// Decodes a result written by [`encode_response`].
 ///
 /// # Errors
 /// [`BadFrame`] when the bytes are not a response.

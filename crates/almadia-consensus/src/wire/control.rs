@@ -10,7 +10,7 @@ use prost::Message;
 /// A request on the control lane.
 #[derive(Clone, PartialEq, Message)]
 pub struct ControlRequest {
-    /// Chosen by the sender, unique on one connection.
+    /// Request ID, chosen by the sender and unique per connection.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     #[prost(oneof = "RequestKind", tags = "2, 3, 4, 5")]
@@ -50,16 +50,16 @@ pub struct WireHeartbeat {
     pub matching: WirePosition,
     #[prost(message, required, tag = "3")]
     pub committed: WirePosition,
-    /// The leader only asks whether this member still has its term. A release that does not know the field responds with the same proof.
+    /// Whether the leader only needs its term confirmed. Releases that ignore this field still confirm the term.
     #[prost(bool, tag = "4")]
     pub is_for_read: bool,
     /// The health of a majority, if the leader knows it.
     #[prost(message, optional, tag = "5")]
     pub quorum: Option<WireQuorumHealth>,
-    /// The leader understands [`WireHeartbeatResponse::is_deferred`]. An earlier release would take such a response for a lease.
+    /// Whether the leader supports [`WireHeartbeatResponse::is_deferred`], which earlier releases mistake for a lease.
     #[prost(bool, tag = "6")]
     pub accepts_deferral: bool,
-    /// Absent if the leader has no time and expects none, as in earlier releases.
+    /// The cluster time. Absent if the leader does not expect to provide one, as in earlier releases.
     #[prost(message, optional, tag = "7")]
     pub time: Option<WireClusterTime>,
     /// The last entry that the follower has acknowledged in this term, if that is after `matching`.
@@ -105,7 +105,7 @@ pub enum ResponseKind {
     Vote(WireVoteResponse),
     #[prost(message, tag = "3")]
     Heartbeat(WireHeartbeatResponse),
-    /// Empty: the transfer has started. Otherwise the reason for its rejection.
+    /// The reason why the transfer was rejected, or empty if it has started.
     #[prost(string, tag = "4")]
     Transfer(String),
     /// The member cannot process the request (for example, it is stopping).
@@ -133,12 +133,12 @@ pub struct WireHeartbeatResponse {
     /// Another member has a higher vote.
     #[prost(message, optional, tag = "2")]
     pub higher: Option<WireVote>,
-    /// The member is alive, but waits for its disk and has not processed the heartbeat. It grants no lease.
+    /// Whether the member is blocked on its disk and has not processed the heartbeat. If so, it grants no lease.
     #[prost(bool, tag = "3")]
     pub is_deferred: bool,
     #[prost(message, optional, tag = "4")]
     pub health: Option<WirePeerHealth>,
-    /// The member's time of day, in milliseconds since 1970.
+    /// The member's wall-clock time, in milliseconds since the Unix epoch.
     #[prost(uint64, optional, tag = "5")]
     pub wall_clock_ms: Option<u64>,
     /// The highest cluster version that the member accepts. Absent in earlier releases.
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_bytes_of_time_and_version() {
+    fn time_and_version_fields_match_golden_bytes() {
         let heartbeat = WireHeartbeat {
             time: Some(WireClusterTime {
                 time_ms: 9,

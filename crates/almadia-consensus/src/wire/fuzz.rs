@@ -26,7 +26,7 @@ const VOTE: WireVote = WireVote {
 };
 const LAST: WirePosition = WirePosition { index: 9, term: 2 };
 
-/// Several decoders share a target's time: an input's first byte selects the decoder.
+/// Prefixes each frame with a byte that selects its decoder, so that several decoders can share one fuzz target.
 fn tagged(frames: Vec<Vec<Bytes>>) -> Vec<Vec<u8>> {
     let tag = |(tag, frames): (u8, Vec<Bytes>)| {
         frames
@@ -90,7 +90,7 @@ fn append_responses() -> Vec<Bytes> {
 }
 
 #[test]
-fn append_lane() {
+fn append_decoders_handle_mutated_frames() {
     let (data, _) = membership::encode(&membership());
     let valid = tagged(vec![batches(), append_responses(), vec![data]]);
     almadia_test_support::fuzz("append lane", valid, |input| {
@@ -231,7 +231,7 @@ where
 }
 
 #[test]
-fn control_and_snapshot_lanes() {
+fn control_and_snapshot_decoders_handle_mutated_frames() {
     let valid = tagged(vec![control_requests(), control_responses(), parts(), receipts()]);
     almadia_test_support::fuzz("control and snapshot lanes", valid, |input| {
         let Some((tag, frame)) = input.split_first() else {

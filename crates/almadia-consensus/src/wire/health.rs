@@ -1,4 +1,4 @@
-//! Encodes the health that heartbeats and their responses carry.
+//! Encodes the health reports in heartbeats and their responses.
 
 use crate::liveness::{PeerHealth, QuorumHealth};
 use prost::Message;

@@ -5,7 +5,7 @@ use super::control::{self, ControlRequest, ControlResponse, RequestKind, Respons
 use almadia_command::{MemberId, Term};
 use bytes::Bytes;
 
-/// The number of a vote request; `None` for all other requests, including pre-votes.
+/// Returns the request number if the frame is a vote request, excluding pre-votes.
 pub fn vote_question(frame: &Bytes) -> Option<u64> {
     let request: ControlRequest = control::decode(frame.clone()).ok()?;
     matches!(request.kind, Some(RequestKind::Vote(_))).then_some(request.number)
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn recognizes_only_real_vote_requests() {
+    fn recognizes_vote_requests_but_not_pre_votes() {
         let request = WireVoteRequest {
             vote: VOTE,
             last: last(),

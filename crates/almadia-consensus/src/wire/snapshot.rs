@@ -1,4 +1,4 @@
-//! Encodes the snapshot lane: a header, pieces of files, an end marker, and the receipts.
+//! Encodes the snapshot lane's messages: header, file chunks, end marker and acknowledgements.
 
 use super::{BadFrame, WireVote};
 use bytes::Bytes;
@@ -26,7 +26,7 @@ pub enum FrameKind {
     Manifest(Bytes),
 }
 
-/// The sender's vote, and the store's own description of the snapshot.
+/// The first frame of a snapshot, with the sender's vote and the store's manifest.
 #[derive(Clone, PartialEq, Message)]
 pub struct SnapshotHeader {
     #[prost(message, required, tag = "1")]
@@ -39,7 +39,7 @@ pub struct SnapshotHeader {
     pub manifest_left: u64,
 }
 
-/// A piece of one of the manifest's files.
+/// A chunk of a file listed in the manifest.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Chunk {
     /// Zero-based index of the file in the manifest.
@@ -56,11 +56,11 @@ pub struct Chunk {
 pub struct Receipt {
     #[prost(oneof = "ReceiptKind", tags = "1, 2, 3")]
     pub kind: Option<ReceiptKind>,
-    /// With [`ReceiptKind::ResumeAt`]: the bytes of each file that are here already. Earlier releases neither send nor
-    /// read it; a receiver ignores bytes that it has.
+    /// With [`ReceiptKind::ResumeAt`], the number of bytes already received for each file. Earlier releases neither
+    /// send nor read this field, and a receiver ignores duplicate bytes.
     #[prost(uint64, repeated, tag = "4")]
     pub received: Vec<u64>,
-    /// With [`ReceiptKind::Failed`], if the cause is disk space: the size of the largest snapshot that would fit.
+    /// With [`ReceiptKind::Failed`], the space available for a snapshot if the receiver lacks disk space.
     #[prost(uint64, optional, tag = "5")]
     pub available_bytes: Option<u64>,
 }
@@ -80,7 +80,7 @@ pub enum ReceiptKind {
     /// Resume with this file at this offset: the receiver has all bytes before it.
     #[prost(message, tag = "1")]
     ResumeAt(FileOffset),
-    /// Installed, or a higher vote was seen.
+    /// The snapshot was installed, or the receiver has a higher vote.
     #[prost(message, tag = "2")]
     Done(WireVote),
     /// The snapshot was rejected, for this reason.

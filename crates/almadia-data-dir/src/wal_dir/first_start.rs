@@ -1,4 +1,4 @@
-//! Gives a new, restored or imported member its separate WAL directory. All paths are absolute.
+//! Sets up the WAL directory of a new, restored or imported member, using absolute paths.
 
 use super::pairing::Pairing;
 use super::{OWNER, absolute, lock, lost_pairing, replace_owner, unusable};
@@ -9,7 +9,7 @@ use almadia_disk::{DiskError, RealDisk};
 use std::path::{Path, PathBuf};
 use tracing::warn;
 
-/// Whether the flag applies. Earlier releases ignored it, so their members and command lines must keep working.
+/// Returns whether `--wal-dir` takes effect. Earlier releases ignored it, and their deployments must keep working.
 pub(super) fn should_move(data_dir: &Path, path: &Path) -> Result<bool, DiskError> {
     // `path` is resolved, and `wal` may be a symbolic link.
     let usual = [absolute(&data_dir.join(WAL))?, data_dir.join(MEMBER)];
@@ -111,7 +111,7 @@ fn is_set_aside(data_dir: &Path, owner: &Pairing) -> Result<bool, DiskError> {
     Ok(false)
 }
 
-/// Keeps the WAL of replaced data as a WAL directory of its own. The owner goes last, so that the next attempt continues.
+/// Moves the WAL of replaced data to `set-aside`. The `OWNER` file is moved last, so that an interrupted move resumes.
 pub(super) fn set_aside(path: &Path, id: &str) -> Vec<Step> {
     let kept = Path::new(SET_ASIDE).join(id);
     warn!(to = %path.join(&kept).display(), "moving the WAL of the replaced data aside; delete it with that data");
@@ -124,7 +124,7 @@ pub(super) fn set_aside(path: &Path, id: &str) -> Vec<Step> {
     steps
 }
 
-/// The rename to [`PREVIOUS_WAL`] commits. Before it, the next start repeats the move; after it, [`finish_move`] applies.
+/// The rename to [`PREVIOUS_WAL`] is the commit point. Recovery repeats the move before it, or runs [`finish_move`].
 pub(super) fn move_steps(data_dir: &Path, pairing: &Pairing) -> Result<Vec<Step>, DiskError> {
     let mut steps = vec![Step::CreateDirectory(WAL.into())];
     // A repeated attempt must not truncate the file by which it recognizes its own WAL directory.

@@ -1,4 +1,4 @@
-//! Reads and formats the text that ties a data directory to its WAL directory.
+//! Reads and formats the pairing file that links a data directory to its WAL directory.
 
 use crate::failed;
 use crate::listing::read_small_text;
@@ -14,7 +14,7 @@ const TOKENS_LABEL: &str = "tokens: ";
 const DATA_DIR_LABEL: &str = "data-dir: ";
 const PATH_LABEL: &str = "wal-dir: ";
 
-/// The content of the file in either directory.
+/// The contents of the pairing file, which is stored in both directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Pairing {
     /// A random ID, generated once per pair of directories.
@@ -37,7 +37,7 @@ impl Pairing {
         }
     }
 
-    /// `None` if the file is missing or is not a pairing.
+    /// Reads a pairing file. Returns `None` if it is missing or invalid.
     pub(super) fn read(file: &Path) -> Result<Option<Self>, DiskError> {
         match read_small_text(file) {
             Ok(text) => Ok(Self::parse(&text)),

@@ -1,4 +1,4 @@
-//! Tests which WAL a member starts with, also after an interruption at every step.
+//! Tests WAL directory selection at startup, including recovery from a crash at every step.
 
 use super::first_start::{move_steps, set_aside};
 use super::*;

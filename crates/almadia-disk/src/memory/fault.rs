@@ -121,7 +121,7 @@ impl Faults {
         self.calls_left == Some(0)
     }
 
-    /// The failure of this call, if any. Counts the call for every fault that matches it.
+    /// Returns the failure to inject into this call, if any, and advances the counter of each matching fault.
     pub(super) fn hit(&mut self, operation: Operation, name: &str) -> Option<Failure> {
         if self.is_dead() {
             return Some(Failure::Io);

@@ -1,11 +1,11 @@
-//! Stores a file's bytes in shared pages, so that disk images are cheap.
+//! Stores file contents in copy-on-write pages, so that disk images are cheap.
 //!
-//! Which pages are synced is stored by the file.
+//! The file, not this module, tracks which pages are synced.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// A synced page is copied by the next write to it, so small pages cost less. A multiple of a sector.
+/// Page size, a multiple of the sector size. It is small because writing to a synced page copies it.
 pub(super) const PAGE_BYTES: usize = 1024;
 
 type Page = [u8; PAGE_BYTES];
@@ -46,7 +46,7 @@ impl Pages {
         true
     }
 
-    /// Writes, and returns the pages that it touched.
+    /// Writes the bytes and returns the range of modified pages.
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) -> Option<RangeInclusive<usize>> {
         if bytes.is_empty() {
             return None;
@@ -70,7 +70,7 @@ impl Pages {
         Some(first..=(at - 1) / PAGE_BYTES)
     }
 
-    /// Truncates or grows; returns the pages that may have changed.
+    /// Resizes the file and returns the range of pages that may have changed.
     pub(super) fn set_len(&mut self, len: u64) -> Option<RangeInclusive<usize>> {
         if len >= self.len {
             self.grow(len);
@@ -86,7 +86,7 @@ impl Pages {
         Some(touched)
     }
 
-    /// Copies some pieces (of `piece_bytes`, a divisor of the page) of one page from another file.
+    /// Copies the chunks of one page that `keep` selects from another file. `piece_bytes` must divide the page size.
     pub(super) fn take(
         &mut self,
         from: &Pages,

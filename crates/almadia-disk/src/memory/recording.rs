@@ -48,7 +48,7 @@ impl Recording {
         self.steps.iter().filter(|step| step.is_sync()).count()
     }
 
-    /// The disk after a power loss right after the `n`-th sync (from 1; 0 is the start), without any unsynced bytes and names.
+    /// Returns the synced state just after the `n`-th sync, counting from 1. With 0, returns the initial synced state.
     pub fn image_at_sync(&self, n: usize) -> MemDisk {
         let mut replay = self.replay();
         for _ in 0..n {
@@ -77,7 +77,7 @@ impl Recording {
     }
 }
 
-/// Replays a recording on a disk of its own.
+/// Replays a recording on a separate disk.
 #[derive(Debug)]
 pub struct Replay<'a> {
     recording: &'a Recording,
@@ -129,7 +129,7 @@ impl Replay<'_> {
         }
     }
 
-    /// The disk that a power loss at this moment would leave.
+    /// Returns the disk image that a power loss at this point would leave.
     pub fn image(&self, loss: Loss) -> MemDisk {
         self.disk.after_power_loss(loss)
     }

@@ -1,4 +1,4 @@
-//! Tests that a memory disk behaves like a real one, with planned faults.
+//! Tests the in-memory disk's fault injection and its equivalence to a real disk.
 
 use super::*;
 use crate::RealDisk;

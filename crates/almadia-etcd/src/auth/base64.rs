@@ -1,7 +1,7 @@
-//! Encodes and decodes base64, strictly and in both alphabets.
+//! Encodes and decodes standard and URL-safe base64.
 //!
-//! The standard alphabet is for hashes that clients send in place of a password, the other for JSON
-//! Web Tokens. Strict: any bytes have one encoding.
+//! The standard alphabet is used for client-supplied password hashes, and the URL-safe one for JSON Web Tokens. Only
+//! canonical encodings are accepted.
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 

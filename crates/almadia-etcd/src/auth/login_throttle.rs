@@ -1,9 +1,9 @@
 //! Slows down password guessing by limiting failed logins per user and per address.
 //!
-//! A refused login costs no hashing. The memory for failures is bounded; the oldest are forgotten first.
+//! A throttled login is rejected without hashing. The failure table is bounded and evicts its oldest entries first.
 //!
-//! Only different passwords count as guesses. A client that repeats an outdated password learns nothing by it, so it has
-//! a limit of its own and does not lock out the other clients at its address.
+//! Only distinct passwords count as guesses. Retrying an outdated password reveals nothing, so such retries have a
+//! separate limit and do not lock out other clients at the same address.
 
 use crate::error::ApiError;
 use almadia_metrics::Counter;
@@ -38,11 +38,10 @@ pub(crate) struct LoginThrottle {
     fingerprint_key: OnceLock<hmac::Key>,
 }
 
-/// A login attempt.
 pub(crate) struct LoginAttempt<'a> {
     user: &'a str,
     address: Option<IpAddr>,
-    /// Equal for logins from one address that must have the same result.
+    /// Identifies repeated attempts from one address, which must have the same result.
     fingerprint: [u8; 16],
 }
 
@@ -107,7 +106,7 @@ impl LoginThrottle {
         }
     }
 
-    /// Allows a password check.
+    /// Checks whether the attempt may proceed to password verification.
     ///
     /// # Errors
     /// Too many recent failures, or the password is known to be wrong.

@@ -1,4 +1,4 @@
-//! Checks identities: passwords, tokens, and how often a login may fail.
+//! Authenticates clients with passwords and tokens, and rate-limits failed logins.
 //!
 //! Passwords never leave this module. The store decides what users may do. Overview: `docs/internals/auth.md`.
 
@@ -27,7 +27,7 @@ const TOKEN_SECRET_BYTES: usize = 32;
 pub struct AuthConfig {
     /// The type of tokens to issue and accept (`--auth-token`).
     pub tokens: TokenKind,
-    /// bcrypt's cost of new hashes, from 4 to 31 (`--bcrypt-cost`).
+    /// The bcrypt cost for new hashes, from 4 to 31 (`--bcrypt-cost`).
     pub bcrypt_cost: u32,
     /// Maximum failed logins per minute, user and address (`--max-failed-logins`); 0 disables the limit.
     pub failed_logins_max: u32,

@@ -15,17 +15,17 @@ use tokio::sync::Semaphore;
 /// Maximum number of queued hashing jobs; further ones are rejected immediately.
 const WAITING_MAX: usize = 256;
 
-/// A password check waits in the queue for up to this many request timeouts. etcd has no limit; in this time one
-/// processor works through a full queue, and a client that cancels frees its place.
+/// Maximum queueing time for a password check, in request timeouts (etcd has no limit). It is enough for one CPU to
+/// drain a full queue. A cancelled request frees its slot.
 const TURNS: u32 = 8;
 
 /// Maximum cost of a client-supplied hash, unless the configured cost is higher. A higher cost would keep a CPU busy
 /// for minutes per login (for days at cost 31).
 const FOREIGN_COST_MAX: u32 = 16;
 
-/// Earlier releases hashed every password in this bcrypt variant, also the empty one of a password change, which must lock the
-/// account. Such a hash looks like that of a user created with an empty password, so neither logs in with it. etcd and this
-/// release hash an empty password in the variant `$2a$`.
+/// The bcrypt prefix used by earlier releases. They also hashed an empty password in a password change, which must lock
+/// the account. That hash is indistinguishable from one for a user created with an empty password, so both are
+/// rejected. etcd and this release hash empty passwords with `$2a$`.
 const EARLIER_VARIANT: &[u8] = b"$2b$";
 
 /// Returns whether bcrypt treats the password as empty: it appends a zero byte and repeats the result.
@@ -33,7 +33,7 @@ fn is_blank(password: &str) -> bool {
     password.bytes().take(PASSWORD_BYTES_MAX).all(|byte| byte == 0)
 }
 
-/// Hashes passwords and checks them.
+/// Hashes and verifies passwords.
 #[derive(Debug)]
 pub(crate) struct Passwords {
     cost: u32,
@@ -232,8 +232,8 @@ mod tests {
         assert_eq!(refused, Err(ApiError::PasswordTooLong));
     }
 
-    /// Requests are served while passwords are hashed, on a runtime with one thread. Beyond the queue's bound, logins are rejected at once;
-    /// those that wait too long are rejected, not reported as undecided.
+    /// Uses a single-threaded runtime. Logins are rejected immediately if the queue is full, and those that time out in
+    /// the queue are rejected rather than reported with an unknown outcome.
     #[tokio::test(start_paused = true)]
     async fn hashing_does_not_block_requests() {
         let passwords = Arc::new(passwords());

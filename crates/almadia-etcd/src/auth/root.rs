@@ -20,7 +20,7 @@ pub struct RootPassword {
 }
 
 impl RootPassword {
-    /// Hashes the password in a file's content.
+    /// Hashes the password from the contents of a password file.
     ///
     /// # Errors
     /// Returns a message that never contains the password.
@@ -34,7 +34,7 @@ impl RootPassword {
         })
     }
 
-    /// Returns once this member has access control enabled. It changes nothing in a cluster that has it already.
+    /// Enables authentication, unless the cluster already has it, and waits until it is in effect on this member.
     pub async fn enforce(&self, backend: &impl Backend) {
         self.enforce_if(backend, |_| true).await;
     }
@@ -57,7 +57,7 @@ impl RootPassword {
         }
     }
 
-    /// All members may do this at once. The commands have no actor, so the store refuses them after the first `Enable`.
+    /// Safe to run on all members concurrently: the commands have no actor, so they are rejected after `Enable`.
     async fn propose(&self, backend: &impl Backend) {
         let root = || "root".to_owned();
         for change in [

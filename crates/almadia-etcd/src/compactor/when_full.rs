@@ -1,4 +1,4 @@
-//! Decides when history must be compacted because it takes space that is needed.
+//! Decides when to compact history to free disk space or memory.
 
 use crate::backend::Backend;
 use almadia_command::Revision;
@@ -8,16 +8,16 @@ use almadia_command::Revision;
 pub(super) struct Usage {
     revision: Revision,
     compacted: Revision,
-    /// The index still has versions that the last compaction has dropped.
+    /// Whether the index still contains compacted versions.
     is_compacting: bool,
     /// The segment files still contain compacted versions.
     is_reclaiming: bool,
-    /// Bytes on disk.
+    /// Size of the history on disk.
     history_bytes: u64,
     live_bytes: u64,
     free_bytes: u64,
     volume_bytes: u64,
-    /// The size of the largest snapshot that fits on a follower which has just rejected one.
+    /// Space available for a snapshot on a follower that recently rejected one.
     snapshot_bytes_max: Option<u64>,
     keys: u64,
     old_versions: u64,

@@ -1,4 +1,4 @@
-//! Gives handlers their views and permits, as [`almadia_member::access`] decides.
+//! Authorizes requests through [`almadia_member::access`] and returns views and permits to handlers.
 
 use super::{Caller, Shared};
 use crate::backend::{Backend, FaultSwitch, IsolatedPeers, ReadError};
@@ -13,7 +13,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A request that waits longer than this for its turn releases its view, and continues with a newer one.
+/// Maximum time that a queued request holds its view. After that, it continues with a newer view.
 const VIEW_HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// Proves that the caller has the role `root`, or that authentication is disabled.
@@ -99,7 +99,7 @@ impl<B: Backend> Shared<B> {
         )
     }
 
-    /// Checks that the caller of an authorized request has the role `root` now.
+    /// Checks that the caller of an authorized request currently has the `root` role.
     pub(crate) fn reauthorize_root(&self, caller: &Caller, permit: &Permit) -> Result<RootPermit, ApiError> {
         Ok(RootPermit::new(
             caller,
@@ -107,8 +107,8 @@ impl<B: Backend> Shared<B> {
         ))
     }
 
-    /// Awaits something that other clients can delay without limit. Returns its result with `view`, or after
-    /// [`VIEW_HOLD_MAX`] with a newer view that meets the same requirement.
+    /// Awaits a future that other clients can delay indefinitely. Returns its result with `view` or, after
+    /// [`VIEW_HOLD_MAX`], with a newer view that meets the same requirement.
     pub(crate) async fn wait_with_view<T>(
         &self,
         caller: &Caller,
@@ -133,7 +133,7 @@ impl<B: Backend> Shared<B> {
         &self.recent
     }
 
-    /// `None` unless fault injection is enabled.
+    /// Returns the fault injector, if fault injection is enabled.
     pub(crate) fn fault_switch(&self, _: &RootPermit) -> Option<&dyn FaultSwitch> {
         self.faults.as_deref()
     }
@@ -144,7 +144,7 @@ impl<B: Backend> Shared<B> {
     }
 }
 
-/// Returns the freshness of a read with etcd's `serializable` field.
+/// Converts etcd's `serializable` flag to a freshness requirement.
 pub(crate) fn read_freshness(serializable: bool) -> Freshness {
     match serializable {
         true => Freshness::Serializable,
@@ -152,7 +152,7 @@ pub(crate) fn read_freshness(serializable: bool) -> Freshness {
     }
 }
 
-/// The member, with its waits recorded in the request's trace.
+/// Wraps the member and records wait times in the request's trace.
 struct TracedSource<'a, B>(&'a Shared<B>);
 
 impl<B: Backend> ViewSource for TracedSource<'_, B> {

@@ -1,4 +1,4 @@
-//! Reads a call's request and encodes its response, forevery service alike.
+//! Decodes requests and encodes responses for all services.
 
 use super::{Caller, Shared};
 use crate::backend::Backend;
@@ -52,7 +52,6 @@ impl Call {
         self.activity.as_ref().map(Activity::in_flight)
     }
 
-    /// Returns the client's address.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
         self.caller.address
     }
@@ -67,7 +66,7 @@ impl Call {
         self.wants_leader
     }
 
-    /// Returns whether the client is `almadia`: every release of it asks for log positions, and no client of etcd does.
+    /// Returns whether the client is the `almadia` CLI, which always requests log positions, unlike etcd clients.
     pub(crate) fn is_from_almadia(&self) -> bool {
         self.wants_position
     }

@@ -1,6 +1,6 @@
 //! Identifies the user behind a request.
 //!
-//! The form of a request is checked before its user, as in etcd. What the user may do is decided by the store.
+//! As in etcd, requests are validated before they are authenticated. The store checks permissions.
 
 use super::Shared;
 use crate::auth::now_ms;
@@ -24,11 +24,10 @@ const TOKEN: HeaderName = HeaderName::from_static("token");
 /// The identity that a request claims.
 #[derive(Clone, Default)]
 pub(crate) struct Caller {
-    /// The token of an earlier login.
+    /// The auth token sent with the request.
     token: Option<String>,
-    /// Ignored when there is a token.
+    /// The common name of the client certificate. Ignored if there is a token.
     certificate: Option<String>,
-    /// The client's address.
     pub(super) address: Option<SocketAddr>,
     connection: Option<ClientConnection>,
 }
@@ -73,7 +72,7 @@ impl Caller {
         self.address.map(|address| address.ip())
     }
 
-    /// The caller as the author of writes and as a client of the fair queues. `actor` is its authenticated user, if any.
+    /// Returns the identity used for write attribution and fair queuing. `actor` is the authenticated user, if any.
     pub(crate) fn principal(&self, actor: Option<&Actor>) -> Arc<Principal> {
         let (user, certificate) = (
             actor.map(|actor| actor.user.as_str()),
@@ -123,7 +122,7 @@ impl<B: Backend> Shared<B> {
         caller.principal(actor.as_ref())
     }
 
-    /// Identifies a user that shares limits with others; `None` for root, and while authentication is disabled.
+    /// Returns the tenant ID for per-user limits, or `None` for root or if authentication is disabled.
     pub(crate) fn tenant(&self, actor: Option<&Actor>) -> Option<u64> {
         let user = &actor?.user;
         let is_root = self
@@ -135,12 +134,12 @@ impl<B: Backend> Shared<B> {
         (!is_root).then(|| ClientId::new(user, 0).user)
     }
 
-    /// Makes a large or streaming response take fair turns with those of other clients.
+    /// Applies fair queuing between clients to a large or streaming response.
     pub(crate) fn paced(&self, caller: &Caller, response: Response<Body>) -> Response<Body> {
         self.pacer.pace(self.principal(caller).client, response)
     }
 
-    /// Returns whether auth is enabled and the caller has not proved an identity.
+    /// Returns whether auth is enabled and the caller is not authenticated.
     pub(crate) fn is_unauthenticated(&self, caller: &Caller) -> bool {
         let view = self.backend.unchecked.view();
         // A token that is newer than the view counts, because only another member can have issued it.

@@ -1,4 +1,4 @@
-//! Wraps the member, so that handlers reach its data and actions only with a permit.
+//! Wraps the backend so that handlers need a permit to access it.
 //!
 //! No method returns a view: views come from [`Shared::authorize`](super::Shared::authorize).
 
@@ -24,7 +24,7 @@ use almadia_store::watch::Retention;
 use almadia_store::{Alarm, WatchHub};
 use std::sync::Arc;
 
-/// The member as handlers see it. Methods without a comment are those of [`Backend`].
+/// The permission-checked backend used by handlers. Undocumented methods delegate to [`Backend`].
 pub(crate) struct GuardedBackend<B> {
     pub(super) unchecked: Arc<B>,
 }
@@ -39,7 +39,7 @@ pub(crate) struct RaftStatus {
     pub(crate) applied: LogIndex,
 }
 
-/// Needs no permission: probes, metrics and response headers show it to every client.
+/// Methods that need no permission, because probes, metrics and response headers already expose their data.
 impl<B: Backend> GuardedBackend<B> {
     pub(crate) fn identity(&self) -> Identity {
         self.unchecked.identity()
@@ -123,7 +123,7 @@ impl<B: Backend> GuardedBackend<B> {
         members.flat_map(|member| member.info.client_urls).collect()
     }
 
-    /// Returns the etcd version that a downgrade is prepared to; empty if there is none.
+    /// Returns the target etcd version of the pending downgrade, or an empty string.
     pub(crate) fn downgrade_target(&self) -> String {
         self.unchecked.view().downgrade().target().to_owned()
     }
@@ -141,7 +141,7 @@ impl<B: Backend> GuardedBackend<B> {
     }
 }
 
-/// Needs an authorized request.
+/// Methods that require an authorized request.
 impl<B: Backend> GuardedBackend<B> {
     pub(crate) fn status(&self, _: &Permit) -> Status {
         self.unchecked.status()
@@ -181,7 +181,7 @@ impl<B: Backend> GuardedBackend<B> {
     }
 }
 
-/// Needs the role `root`.
+/// Methods that require the `root` role.
 impl<B: Backend> GuardedBackend<B> {
     pub(crate) async fn log(&self, _: &RootPermit, from: LogIndex, limit: usize) -> Result<LogPage, String> {
         self.unchecked.log(from, limit).await
@@ -253,7 +253,7 @@ impl<B: Backend> GuardedBackend<B> {
         self.unchecked.promote_member_by(root.author(), id).await
     }
 
-    /// Tries to append an entry that only advances the log time, if the cluster version has one.
+    /// Tries to append a no-op entry that advances the log time, if the cluster version supports timestamps.
     pub(crate) async fn advance_log_time(&self, _: &RootPermit, client: ClientId) {
         if self.unchecked.view().cluster_version() >= ClusterVersion::HISTORY {
             let mut entry = Entry::from(Control::from(ControlKind::AdvanceTime(())));

@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-/// The watchers of one caller. Methods without a comment are those of [`Watches`].
+/// The permission-checked watchers of one caller. Undocumented methods delegate to [`Watches`].
 pub(crate) struct GuardedWatches<B> {
     shared: Arc<Shared<B>>,
     caller: Caller,
     watches: Watches,
     permits: BTreeMap<WatchSlot, (Permit, KeyRange)>,
-    /// The auth revision of the last check, and whether authentication was enabled: enabling keeps the revision.
+    /// The auth revision and enabled flag at the last check. Enabling auth does not change the revision.
     checked_at: Option<(u64, bool)>,
 }
 
@@ -25,13 +25,13 @@ pub(crate) struct GuardedWatches<B> {
 pub(crate) struct CheckedDelivery {
     /// The watchers that were removed because the caller may no longer read their keys.
     pub(crate) revoked: Vec<(WatchSlot, ApiError)>,
-    /// `None` if the message had events for a revoked watcher.
+    /// The message, or `None` if it contained events for a revoked watcher.
     pub(crate) delivery: Option<Delivery>,
     /// The term for the response header.
     pub(crate) term: Term,
 }
 
-/// Returns the permission that watching a range needs.
+/// Returns the permission required to watch a range.
 pub(crate) fn need_to_watch(range: &KeyRange) -> RequiredPermission<'_> {
     RequiredPermission::Read {
         key: range.key(),
@@ -101,7 +101,7 @@ impl<B: Backend> GuardedWatches<B> {
         }
     }
 
-    /// Must run after the events were taken, so that the view is at least as new as they are.
+    /// Removes watchers that lost permission. Call it after dequeuing events, so that the view is at least as recent.
     fn remove_revoked(&mut self) -> (Vec<(WatchSlot, ApiError)>, Term) {
         let view = self.shared.backend.unchecked.view();
         let version = (view.auth().revision(), view.auth().is_enabled());

@@ -1,4 +1,4 @@
-//! Serves the two requests that read users without a permission: login and auth status.
+//! Serves login and auth status requests, which require no permission.
 
 use super::{Caller, Shared};
 use crate::auth::{draw_secret, now_ms};
@@ -11,7 +11,7 @@ use std::time::Instant;
 use tonic::Status;
 
 impl<B: Backend> Shared<B> {
-    /// Returns whether auth is enabled. Open to all, as in etcd 3.7, but not with an invalid token.
+    /// Returns whether auth is enabled. As in etcd 3.7, no login is required, but an invalid token is rejected.
     pub(crate) async fn auth_status(&self, caller: &Caller) -> Result<pb::AuthStatusResponse, ApiError> {
         self.read_barrier().await?;
         let view = self.backend.unchecked.view();
@@ -64,7 +64,7 @@ impl<B: Backend> Shared<B> {
         Ok(self.access.tokens.issue(&auth, name, now_ms())?)
     }
 
-    /// Members that restore a snapshot of etcd cannot agree on a random secret before they have a log.
+    /// Proposes a token secret if there is none. Members restoring an etcd snapshot cannot agree on one without a log.
     async fn ensure_token_secret(&self) -> Result<(), Status> {
         while self.auth_table().lacks_secret() {
             let change = AuthChange {

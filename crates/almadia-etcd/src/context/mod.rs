@@ -1,7 +1,7 @@
-//! Holds what all requests share: the member, settings, bounds and counters.
+//! Holds the state shared by all requests: the backend, settings, limits and counters.
 //!
-//! The bottom of the services: it imports none of them, and never the router. Only this module can reach the member
-//! without a permit, and it returns no data that it has not authorized.
+//! The services depend on this module, which imports neither them nor the router. Only this module can access the
+//! backend without a permit, and it returns only authorized data.
 
 mod authorize;
 mod call;
@@ -53,12 +53,12 @@ const EXPORTS_MAX: usize = 4;
 /// State shared by all requests.
 pub(crate) struct Shared<B> {
     pub(crate) backend: GuardedBackend<B>,
-    /// Taken out of `config`, so that using it needs a permit.
+    /// The fault injector, moved out of `config` so that access requires a permit.
     faults: Option<Arc<dyn FaultSwitch>>,
     pub(crate) config: Config,
     pub(crate) access: Access,
     pub(crate) metrics: Arc<Metrics>,
-    /// Streams end when the server stops.
+    /// The shutdown signal, which terminates streams.
     pub(crate) stop: Stop,
     pub(crate) connections: ConnectionTable,
     pub(crate) message_bounds: Arc<MessageBounds>,
@@ -71,13 +71,13 @@ pub(crate) struct Shared<B> {
     pub(crate) history_slots: HistorySlots,
     pub(crate) watch_backlog: Arc<TotalBacklog>,
     pub(crate) exports: Arc<Semaphore>,
-    /// Feeds the open consoles.
+    /// Broadcasts updates to the open consoles.
     pub(crate) console: Broadcaster,
     slow: Arc<SlowLog>,
     /// `None` while distributed tracing is disabled.
     tracer: Option<Arc<dyn Tracer>>,
     recent: RecentRequests,
-    /// One report of `almadia du` is computed at a time, because it can occupy a core; further ones wait.
+    /// Limits `almadia du` to one report at a time, because a report can saturate a CPU core.
     pub(crate) usage_reports: Arc<Semaphore>,
 }
 
@@ -144,7 +144,7 @@ impl<B: Backend> Shared<B> {
         }
     }
 
-    /// Returns a header with revision and term of the same view, so that a response never mixes two states.
+    /// Returns a response header whose revision and term both come from `view`, so that they are consistent.
     pub(crate) fn read_header(&self, view: &View) -> pb::ResponseHeader {
         self.header(view.revision(), view.applied().1)
     }
@@ -154,7 +154,6 @@ impl<B: Backend> Shared<B> {
         self.read_header(&self.backend.unchecked.view())
     }
 
-    /// Returns the header of a response.
     pub(crate) fn header(&self, revision: Revision, term: Term) -> pb::ResponseHeader {
         let identity = self.backend.identity();
         pb::ResponseHeader {
@@ -254,7 +253,7 @@ impl<B: Backend> Shared<B> {
         self.backend.unchecked.is_fenced().then_some(ApiError::Unhealthy)
     }
 
-    /// Rejects a request while this member is a learner, unless learners serve it: a learner may be far behind.
+    /// Rejects requests that learners do not serve if this member is a learner, because its state may be stale.
     pub(crate) fn refuse_as_learner(&self, is_for_learners: bool) -> Result<(), ApiError> {
         if !is_for_learners && self.backend.is_restricted_learner() {
             return Err(ApiError::NotForLearner);

@@ -15,14 +15,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
 
-/// Bytes that etcd's form of a log entry adds to a request: tag and length of a request header with an id, and tag and
-/// length of the request. A value of 1 572 000 bytes passes the default limit, as in etcd.
+/// Overhead of etcd's log entry encoding: a request header with an ID, plus the tags and lengths of the header and the
+/// request. As in etcd, a value of 1,572,000 bytes fits within the default limit.
 const ENTRY_OVERHEAD_BYTES: usize = 18;
 
 /// Maximum number of attempts to propose a command while the auth revision keeps changing.
 const TRIES_MAX: usize = 4;
 
-/// Rejecting a write takes about as long as sending this many bytes.
+/// The fair queuing cost of rejecting a write, as an equivalent number of bytes sent.
 const REJECTION_TURN_BYTES: u64 = 64 * 1024;
 
 /// Number of times a control command polls for the version that a new cluster sets after its first election.
@@ -38,8 +38,8 @@ fn is_outdated(applied: &AppliedCommand) -> bool {
     )
 }
 
-/// Returns whether the store rejects the command if its token was verified by outdated users. For the other commands, a
-/// member that lags must catch up first, or it would accept a token from before a password change.
+/// Returns whether the store rejects the command if its auth revision is outdated. For other commands, a lagging member
+/// must catch up first, or it would accept a token issued before a password change.
 fn checks_auth_revision(command: &Command) -> bool {
     matches!(
         command.kind,
@@ -57,9 +57,9 @@ pub(crate) struct WriteResult {
 /// Why a write has failed.
 #[derive(Debug)]
 pub(crate) struct WriteError {
-    /// The closest of etcd's errors.
+    /// The closest matching etcd error.
     error: ApiError,
-    /// Replaces that error's text if the cause is the quota of a prefix.
+    /// Overrides the error message if a prefix quota caused the failure.
     cause: Option<Box<str>>,
 }
 
@@ -101,7 +101,7 @@ impl From<WriteError> for Status {
 }
 
 impl<B: Backend> Shared<B> {
-    /// Proposes a command for a caller and returns its outcome. For commands that no quota applies to.
+    /// Proposes a command that is exempt from quotas and returns its outcome.
     pub(crate) async fn write(
         &self,
         caller: &Caller,
@@ -122,7 +122,7 @@ impl<B: Backend> Shared<B> {
         self.write_entry(caller, Command::from(kind).into(), request_bytes)
     }
 
-    /// Proposes a control command for root.
+    /// Proposes a control command, which requires the `root` role.
     pub(crate) async fn control(&self, caller: &Caller, kind: ControlKind) -> Result<WriteResult, Status> {
         self.root_permit(caller, Freshness::Local).await?;
         // A member of an earlier release would stop at the entry, so it must not enter the log.
@@ -221,8 +221,8 @@ impl<B: Backend> Shared<B> {
         })
     }
 
-    /// Rejects a command that is certain to exceed a quota, so that a full tenant's writes cost the log nothing. Such a
-    /// command changes nothing, so it can be decided like a linearizable read. All others are decided at apply.
+    /// Rejects a command that is certain to exceed a quota, without appending it to the log. Such a command changes
+    /// nothing, so it can be evaluated like a linearizable read. All other commands are checked at apply time.
     async fn confirm_over_quota(
         &self,
         caller: &Caller,
@@ -271,7 +271,7 @@ impl<B: Backend> Shared<B> {
         tokio::time::timeout(limit, answer).await.unwrap_or(Err(late))
     }
 
-    /// Returns when the member could serve a read. For probes.
+    /// Waits until the member can serve a read. Used by health probes.
     pub(crate) async fn check_readable(&self, serializable: bool) -> Result<(), ApiError> {
         if serializable {
             request_trace::queued(pin!(self.backend.unchecked.recovered())).await?;

@@ -1,4 +1,4 @@
-//! Measures what a request reads, and reserves memory for its response.
+//! Estimates the read cost of a request and reserves memory for its response.
 
 use crate::backend::Backend;
 use crate::context::{Caller, Shared};
@@ -16,21 +16,21 @@ use tonic::Status;
 /// A transaction that exceeds the response budget may still read the whole keyspace this many times.
 const ALL_KEYS_TIMES_MAX: u64 = 4;
 
-/// One request may delete a key for so many bytes of the memory budget. Until the next checkpoint a deleted key takes about 200 bytes,
-/// many times what an evicted one does: a larger deletion could exhaust the memory of every member, and again after each restart.
+/// The memory budget divided by this value limits the keys deleted per request. Until the next checkpoint a deleted key
+/// uses about 200 bytes, far more than an evicted one, so larger deletes could exhaust memory on every apply or replay.
 const BUDGET_BYTES_PER_DELETED_KEY: u64 = 320;
 
-/// A read of more keys than this takes a fair turn, in which each key counts as this many bytes.
+/// Maximum number of keys that a read may visit without fair queuing, and the queuing cost per key in bytes.
 const UNPACED_KEYS_MAX: u64 = 64;
 const PACED_KEY_BYTES: u64 = 128;
 
-/// A read whose keys have multiplied by more than this while it waited reserves its memory again.
+/// A read reserves memory again if its key count grew by more than this factor while it was queued.
 const GROWTH_FACTOR_MAX: u64 = 2;
 
-/// The reads of a request, including all branches of a transaction.
+/// The estimated read cost of a request, including all branches of a transaction.
 #[derive(Default)]
 pub(crate) struct Reads {
-    /// An upper bound of the keys that they visit or return.
+    /// Upper bound on the number of keys visited or returned.
     keys: u64,
     /// Number of keys in compared ranges, which cost time but no memory.
     compared: u64,
@@ -61,16 +61,16 @@ impl<'a> From<ReadRequest<'a>> for Requirement<'a> {
 /// A read that has passed admission control.
 pub(crate) struct AdmittedRead {
     pub(crate) view: AuthorizedView,
-    /// An upper bound of the keys that it visits or returns.
+    /// Upper bound on the number of keys visited or returned.
     pub(crate) keys: u64,
-    /// The client that it is accounted to; not determined for a tiny read.
+    /// The client that is charged for the read. Not resolved for very small reads.
     pub(crate) client: ClientId,
     pub(crate) memory: Option<ResponsePermit>,
 }
 
 impl<B: Backend> Shared<B> {
-    /// Waits for the turn of a large read, and reserves memory for its response. After a long wait, the result has a
-    /// newer view.
+    /// Admits a large read through the fair queue and reserves memory for its response. After a long wait, the result
+    /// contains a newer view.
     pub(crate) async fn admit_read(
         &self,
         caller: &Caller,
@@ -141,7 +141,7 @@ impl Reads {
         self.keys.saturating_add(self.compared)
     }
 
-    /// Returns whether the reads need neither a turn nor reserved memory.
+    /// Returns whether the reads are small enough to skip fair queuing and memory reservation.
     fn is_tiny(&self, view: &View) -> bool {
         let loaded = self
             .loading
@@ -150,8 +150,8 @@ impl Reads {
         self.visited() <= UNPACED_KEYS_MAX && loaded.sum::<u64>() <= TINY_LOAD_BYTES_MAX
     }
 
-    /// A transaction that reads or compares the same keys over and over is rejected: once in the log, every member would
-    /// have to apply it, and again after a restart.
+    /// Estimates a transaction's reads. Rejects one that reads or compares the same keys too many times, because every
+    /// member would have to apply it and replay it after a restart.
     fn of_txn<B: Backend>(shared: &Shared<B>, view: &View, txn: &Txn) -> Result<Self, ApiError> {
         let mut reads = Self::default();
         reads.add_txn(view, txn);
@@ -163,8 +163,8 @@ impl Reads {
         Ok(reads)
     }
 
-    /// Reserves memory for the response, if it is a large one; waits for its turn. Also returns the client that the read is
-    /// accounted to, which is not determined for a tiny read.
+    /// Waits in the fair queue and reserves memory if the response is large. Also returns the client that is charged
+    /// for the read, which is not resolved for very small reads.
     async fn permit<B: Backend>(
         self,
         shared: &Shared<B>,
@@ -243,7 +243,7 @@ impl Reads {
         }
     }
 
-    /// A deletion returns no keys unless the request asks for previous values.
+    /// Adds the cost of a delete, which returns keys only if `prev_kv` is set.
     fn add_removal(&mut self, view: &View, removal: &DeleteRange) {
         let range = || range_of(&removal.key, &removal.range_end);
         if removal.prev_kv {
@@ -282,8 +282,8 @@ impl Reads {
     }
 }
 
-/// Returns an upper bound of the keys that a read visits or returns, without visiting them. Deleted keys count: at an
-/// old revision they exist.
+/// Returns an upper bound on the keys that a read visits or returns, without scanning them. Deleted keys are included,
+/// because they exist at older revisions.
 fn keys_of(view: &View, range: &Range) -> u64 {
     // Sorting by anything but the key visits all of them, whatever the limit.
     let is_by_key = range.sort_target == SortTarget::Key as i32;

@@ -5,10 +5,10 @@ use crate::backend::Backend;
 use crate::usage::{RequestKind, RequestUsage, Sample};
 use bytes::Bytes;
 
-/// The key of a larger write is copied, because a slice would keep the whole request in memory until it is applied.
+/// Request size above which the key is copied, because a slice would pin the whole request until it is applied.
 const SHARED_BYTES_MAX: usize = 4096;
 
-/// A request in flight. It is counted when this is dropped, as rejected unless [`UsageGuard::answered`] was called.
+/// Records a request when dropped. The request counts as rejected unless [`UsageGuard::answered`] was called.
 pub(crate) struct UsageGuard<'a, B: Backend> {
     shared: &'a Shared<B>,
     caller: &'a Caller,
@@ -17,12 +17,12 @@ pub(crate) struct UsageGuard<'a, B: Backend> {
 }
 
 impl<B: Backend> Shared<B> {
-    /// Begins to count a read.
+    /// Starts tracking a read.
     pub(crate) fn note_read<'a>(&'a self, caller: &'a Caller, key: Bytes) -> UsageGuard<'a, B> {
         UsageGuard::new(self, caller, RequestKind::Read, key, 0)
     }
 
-    /// Begins to count a write whose request has this size.
+    /// Starts tracking a write request of the given size.
     pub(crate) fn note_write<'a>(
         &'a self,
         caller: &'a Caller,
@@ -75,7 +75,7 @@ impl<'a, B: Backend> UsageGuard<'a, B> {
         }
     }
 
-    /// The request succeeded, and returns `read_bytes` if it is a read.
+    /// Marks the request as successful. For a read, `read_bytes` is the response size.
     pub(crate) fn answered(mut self, read_bytes: usize) {
         self.measures.bytes += read_bytes as u64;
         self.measures.is_rejected = false;

@@ -1,21 +1,20 @@
-//! Guards browser users: CORS and the host whitelist.
+//! Enforces CORS and the host whitelist to protect browser users.
 //!
-//! Only for HTTP, since no page can make a browser speak gRPC. Other clients can send any header; permissions protect
-//! against those.
+//! These checks apply only to HTTP, because web pages cannot send gRPC requests. Other clients can forge any header and
+//! are restricted by permissions instead.
 
 use super::text_response;
 use crate::transport::authority::is_placeholder;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Response, StatusCode, header, request::Parts};
 
-/// Allows any value.
+/// The wildcard that matches any host or origin.
 const ANY: &str = "*";
 
 const METHODS: HeaderValue = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
 const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, authorization");
 
-/// Returns the response to a request for a host name that is not allowed here. Such requests come from a page of
-/// another site that has pointed its own name at this address ("DNS rebinding").
+/// Returns an error response if the request's host is not whitelisted, which prevents DNS rebinding attacks.
 pub(super) fn misdirected(parts: &Parts, hosts: &[String]) -> Option<Response<Body>> {
     if hosts.is_empty() || hosts.iter().any(|host| host == ANY) {
         return None;

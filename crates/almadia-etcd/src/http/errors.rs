@@ -1,7 +1,6 @@
-//! Converts gRPC errors to HTTP: status and JSON of etcd's gateways.
+//! Converts gRPC errors to the HTTP status codes and JSON bodies of etcd's gateway.
 //!
-//! The body has the fields of the older (`error`) and of the newer gateway (`code`, `message`), so that clients of both
-//! find theirs.
+//! For compatibility, the body has the fields of both the older (`error`) and the newer (`code`, `message`) gateway.
 
 use serde_json::json;
 use tonic::body::Body;

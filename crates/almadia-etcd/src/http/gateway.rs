@@ -1,7 +1,7 @@
 //! Serves etcd's JSON gateway: translates JSON to gRPC requests and their responses back.
 //!
-//! The services of this process answer them. No connection is dialled, so the gateway has no identity of its own: the
-//! caller is the client of the HTTP connection.
+//! Requests are dispatched in-process rather than over a connection, so the gateway has no identity of its own. The
+//! caller is the HTTP client.
 
 use super::requests::{Calls, Objects, frame};
 use super::responses::GrpcMessages;
@@ -42,7 +42,6 @@ pub(super) fn below_prefix(path: &str) -> Option<&str> {
     PREFIXES.iter().find_map(|prefix| path.strip_prefix(prefix))
 }
 
-/// Serves a gateway request.
 pub(super) async fn serve<B: Backend>(
     shared: &Arc<Shared<B>>,
     path: &str,
@@ -117,7 +116,7 @@ fn whole(message: bytes::Bytes) -> Body {
     Body::new(FullBody::new(message))
 }
 
-/// Returns the gRPC request for a gateway's request, from the same connection and caller.
+/// Converts a gateway request to a gRPC request, preserving its connection and caller.
 fn translate(extensions: Extensions, headers: HeaderMap, body: Body, route: &Route) -> Request<Body> {
     let mut request = Request::new(body);
     *request.method_mut() = Method::POST;
@@ -134,7 +133,7 @@ fn translate(extensions: Extensions, headers: HeaderMap, body: Body, route: &Rou
     request
 }
 
-/// Returns the metadata for HTTP headers, as in etcd's gateway.
+/// Converts HTTP headers to gRPC metadata, as etcd's gateway does.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {

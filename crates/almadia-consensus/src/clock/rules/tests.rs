@@ -8,7 +8,7 @@ const HOUR: i64 = 3600 * SECOND;
 const YEAR: i64 = 365 * 24 * HOUR;
 const START: i64 = 56 * YEAR;
 
-/// A cluster that writes after each round.
+/// A simulated cluster that appends an entry after each synchronization round.
 struct Cluster {
     rules: ClockRules,
     anchor: Option<Anchor>,
@@ -17,7 +17,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// `log_error` is the log time minus the true time; `None` for a log without a time.
+    /// Creates a cluster whose log time is off by `log_error`, or whose log has no timestamp if it is `None`.
     fn start(log_error: Option<i64>) -> Self {
         Self {
             rules: ClockRules::default(),
@@ -39,7 +39,7 @@ impl Cluster {
         }
     }
 
-    /// Runs a round after `ms` with the clock errors of the voters that respond, and returns the error of the next write's time.
+    /// Advances by `ms`, runs a round with the given clock errors, and returns the error of the next timestamp.
     fn after(&mut self, ms: i64, voters_count: usize, errors: &[i64]) -> Option<i64> {
         self.elapsed_ms += ms;
         let round = self.round(voters_count, errors);
@@ -50,7 +50,7 @@ impl Cluster {
     }
 }
 
-/// Every position of `wrong_count` equally wrong clocks among `responding_count`; the first is the leader's.
+/// Returns all rotations of a list of clock errors in which `wrong_count` are `error`. Index 0 is the leader.
 fn placements(responding_count: usize, wrong_count: usize, error: i64) -> Vec<Vec<i64>> {
     let mut errors = vec![0; responding_count];
     errors[..wrong_count].fill(error);
@@ -150,7 +150,7 @@ fn isolated_leader_follows_monotonic_clock() {
     assert_eq!(cluster.after(HOUR, 3, &[YEAR]), Some(0));
 }
 
-/// The voter that is down had the fastest of three good clocks.
+/// The unavailable voter's clock was the furthest ahead of three accurate clocks.
 #[test]
 fn prefers_slightly_slow_clock_to_one_far_ahead() {
     let mut cluster = Cluster::start(Some(500));

@@ -48,7 +48,6 @@ impl TokenCache {
         Some(Arc::clone(&seen.claims))
     }
 
-    /// Caches a verified token.
     pub(super) fn remember(&self, token: &str, claims: Arc<Claims>, now_ms: u64, ttl_ms: u64) {
         let until_ms = now_ms.saturating_add(ttl_ms);
         let mut by_token = self.by_token.write().expect("no panic holds it");

@@ -1,7 +1,7 @@
 //! Signs and checks JSON Web Tokens (RFC 7519) with etcd's claims.
 //!
-//! The claims are `username`, `revision` (of users and roles, when the token was issued) and `exp`. With only a public
-//! key, tokens are checked and not issued. The signing method is the configured one, whatever a token's header says.
+//! The claims are `username`, `revision` (the auth revision at issue time) and `exp`. With only a public key, tokens
+//! can be verified but not issued. The configured signing method is always used, regardless of the token header.
 
 use super::Claims;
 use super::keys::Keys;
@@ -28,7 +28,7 @@ pub enum JwtError {
     /// The key type does not match the signing method.
     #[error("{0} is not a PEM key for this sign-method")]
     Key(&'static str),
-    /// The public key does not verify what the private key signs.
+    /// The public key does not match the private key.
     #[error("pub-key does not match priv-key")]
     Mismatch,
 }

@@ -105,7 +105,7 @@ fn rejects_unusable_keys() {
     }
 }
 
-/// As in etcd, a certificate can be the public key. The public half of a private key can be too, but issues no tokens.
+/// As in etcd, the public key can come from a certificate. It can also come from a private key, for verification only.
 #[test]
 fn public_key_can_come_from_certificate_or_private_key() {
     let signs = Jwt::new("ES256", Some(key!("ec256.pem")), None, TTL).unwrap();

@@ -84,7 +84,7 @@ static METHODS: [(&str, Scheme); 13] = [
     ("EdDSA", Scheme::Ed25519),
 ];
 
-/// The signing key; absent where tokens are only checked.
+/// The signing key, which is absent in verify-only mode.
 enum Private {
     // Boxed: it is many times as large as the others.
     Hmac(Box<hmac::Key>),
@@ -99,7 +99,7 @@ enum Public {
     Other(ParsedPublicKey),
 }
 
-/// The keys of one method.
+/// The signing and verification keys for one signing method.
 pub(super) struct Keys {
     method: &'static str,
     private: Option<Private>,
@@ -145,12 +145,10 @@ impl Keys {
         }
     }
 
-    /// Returns the method's name.
     pub(super) fn method(&self) -> &'static str {
         self.method
     }
 
-    /// Returns whether there is a key to sign with.
     pub(super) fn can_sign(&self) -> bool {
         self.private.is_some()
     }
@@ -198,7 +196,7 @@ impl Private {
     }
 }
 
-/// Returns the first private key of the scheme's kind in a file, recognized by its bytes, not by its label.
+/// Returns the first private key in a file that suits the scheme, based on its contents rather than its PEM label.
 fn read_private(scheme: Scheme, file: &[u8]) -> Result<Private, JwtError> {
     let parts = almadia_pem::read(file).unwrap_or_default();
     let mut keys = parts.iter().filter_map(|part| private_of(scheme, &part.bytes));

@@ -1,7 +1,7 @@
-//! Issues the token of a login and verifies it on later requests.
+//! Issues tokens at login and verifies them on later requests.
 //!
-//! A token names its user and the revision of users and roles at which it was issued. The store decides on each request
-//! whether it is still valid: a changed password or a deleted user invalidates all earlier tokens.
+//! A token contains the user name and the auth revision at which it was issued. The store checks its validity on each
+//! request: changing the password or deleting the user invalidates all earlier tokens.
 
 mod cache;
 mod jwt;
@@ -96,7 +96,7 @@ impl Tokens {
         }
     }
 
-    /// Whether a token that was verified at this auth revision may have been forged with a secret that is replaced now.
+    /// Returns whether a token verified at this auth revision is untrusted because the secret has since been rotated.
     pub(crate) fn is_distrusted(&self, auth: &AuthTable, revision: u64) -> bool {
         auth.is_enabled()
             && matches!(self.kind, TokenKind::Simple { .. })

@@ -1,14 +1,14 @@
-//! Derives the key that signs simple tokens, and lets an operator replace it.
+//! Derives the signing key for simple tokens and supports rotating it.
 //!
-//! No command replaces the secret of `AuthEnable`, and a new command would need a cluster version. The key therefore has
-//! a second part, which is stored as the password hash of a reserved user: every release applies changes of that alike.
+//! No command replaces the `AuthEnable` secret, and adding one would require a new cluster version. The key therefore
+//! has a second part, stored as the password hash of a reserved user, which every release updates identically.
 
 use almadia_store::AuthTable;
 
 /// Adding this user, or changing its password, replaces the secret. Its hash is random bytes, which no password matches.
 pub(crate) const SECRET_USER: &str = "almadia-token-secret";
 
-/// Equals the secret of `AuthEnable` until the first replacement, so earlier releases accept the same tokens.
+/// Returns the signing key. Until the first rotation it equals the `AuthEnable` secret, as in earlier releases.
 pub(super) fn signing_key(auth: &AuthTable) -> Vec<u8> {
     let replaced = auth
         .user(SECRET_USER)

@@ -1,13 +1,13 @@
 //! Signs etcd's "simple" tokens, so that every member can verify them.
 //!
-//! The secret is in the log; no member has to remember a token. Looks like etcd's: letters, a dot, digits.
+//! The secret is replicated, so members need not store tokens. The format resembles etcd's: letters, a dot and digits.
 //!
 //! ```text
 //! token    letters "." auth revision, decimal
 //! letters  two of a..p for each byte: HMAC-SHA256 32, format 1, valid until u64 (ms since 1970, big-endian), user's name
 //! ```
 //!
-//! The code covers the auth revision too. It never reads a clock.
+//! The MAC also covers the auth revision. This module does not read the clock.
 
 use super::Claims;
 use aws_lc_rs::hmac;

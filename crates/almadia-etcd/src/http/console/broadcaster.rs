@@ -1,6 +1,6 @@
-//! Shares one task among all open consoles; it runs while at least one is open.
+//! Broadcasts updates to all open consoles from one task, which runs only while needed.
 //!
-//! Each message is encoded once and sent to every subscriber. None is waited for.
+//! Each message is encoded once and sent to every subscriber without blocking.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -17,15 +17,15 @@ const WAITING_MAX: usize = 8;
 /// Maximum number of past events replayed to a new subscriber.
 const EVENTS_MAX: usize = 512;
 
-/// The state shared by the subscribers. Costs nothing without one.
+/// State shared by all subscribers. It uses no resources while there are none.
 #[derive(Debug, Default)]
 pub(crate) struct Broadcaster(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// None without subscribers.
+    /// The broadcast sender, or `None` if there are no subscribers.
     sender: Option<broadcast::WeakSender<Bytes>>,
-    /// The events of earlier messages.
+    /// Past events, replayed to new subscribers.
     events: VecDeque<Value>,
     newest: Option<Bytes>,
 }
@@ -67,7 +67,7 @@ impl Broadcaster {
         Some(Subscriber { welcome, messages })
     }
 
-    /// Sends a message with these new events in it to all subscribers; false when there are none left.
+    /// Broadcasts a message and stores its events for replay. Returns false if there are no subscribers.
     pub(super) fn send(&self, sender: &broadcast::Sender<Bytes>, message: Bytes, events: Vec<Value>) -> bool {
         let mut state = self.state();
         // Under the lock: a new subscriber is either counted here or begins another task.

@@ -1,6 +1,6 @@
 //! Serves the console's files, which are compiled into the binary.
 //!
-//! Each is compressed once, on the first request for any, and identified by a hash of its content.
+//! All files are compressed once, on the first request, and identified by a hash of their content.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
@@ -147,7 +147,7 @@ fn takes_gzip(asked: &HeaderMap) -> bool {
 mod tests {
     use super::*;
 
-    /// The content security policy would block both.
+    /// The content security policy would block external and inline resources.
     #[test]
     fn page_has_no_external_or_inline_resources() {
         for file in FILES.iter() {

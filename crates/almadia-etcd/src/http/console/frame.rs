@@ -29,12 +29,12 @@ pub(super) struct FrameContext {
     pub(super) latencies: Latencies,
 }
 
-/// Returns an event of a server-sent stream. JSON has no line breaks of its own, so its text is one line.
+/// Formats a server-sent event. Compact JSON contains no newlines, so the data fits on one line.
 pub(super) fn event(name: &str, data: &Value) -> Bytes {
     format!("event: {name}\ndata: {data}\n\n").into()
 }
 
-/// Returns the first message to a new subscriber: the answering member, and the events so far.
+/// Returns the initial message for a new subscriber, with this member's identity and the past events.
 pub(super) fn welcome<B: Backend>(shared: &Shared<B>, events: &VecDeque<Value>) -> Value {
     let identity = shared.backend.identity();
     json!({
@@ -123,7 +123,7 @@ fn said(report: &Report) -> Value {
     })
 }
 
-/// Returns the members' new events, with their time by this member's clock.
+/// Returns the members' new events, with timestamps converted to the local clock.
 pub(super) fn events(seen: &[MemberObservation], now_ms: u64) -> Vec<Value> {
     let mut events = Vec::new();
     for sighting in seen {

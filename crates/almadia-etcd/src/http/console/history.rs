@@ -1,7 +1,7 @@
 //! Serves `/console/history`: the versions and deletions of one key, newest first, in pages.
 //!
-//! For callers that may read the key. Deleted keys have a history too, as far as compaction has left it, which a range
-//! cannot show.
+//! The caller needs read permission on the key. Unlike a range request, this also shows the uncompacted history of a
+//! deleted key.
 
 use super::parameter;
 use crate::auth::base64;
@@ -85,7 +85,7 @@ fn page(view: &View, asked: &HistoryQuery) -> Result<Value, ApiError> {
     Ok(page)
 }
 
-/// Adds the time and the author of a revision, as far as they are known.
+/// Adds the timestamp and author of a revision, if known.
 fn with_provenance(mut change: Value, view: &View, revision: Revision) -> Value {
     let provenance = view.provenance(revision);
     if provenance.time_ms != 0 {

@@ -1,15 +1,15 @@
 //! Computes latency quantiles of recent reads and writes for the console.
 //!
-//! It compares readings of the member's own histograms and keeps a few of them.
+//! The quantiles are computed from the difference between recent samples of the member's histograms.
 
 use crate::metrics::BucketCounts;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 
-/// Number of readings in the window: five seconds at two per second.
+/// Number of samples in the window: five seconds at two per second.
 const WINDOW_LOOKS: usize = 10;
 
-/// The readings of the window, oldest first.
+/// A sliding window of histogram samples, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct LatencyWindow(VecDeque<[BucketCounts; 2]>);
 
@@ -25,7 +25,7 @@ pub(super) struct Quantiles {
 }
 
 impl LatencyWindow {
-    /// Adds a reading and returns the quantiles of the window; `None` for a kind without requests.
+    /// Adds a sample and returns the window's read and write quantiles, each `None` if there were no requests.
     pub(super) fn note(&mut self, now: [BucketCounts; 2]) -> Latencies {
         let before = self.0.front().unwrap_or(&now);
         let latencies = std::array::from_fn(|kind| quantiles(&before[kind], &now[kind]));
@@ -37,7 +37,6 @@ impl LatencyWindow {
     }
 }
 
-/// Returns the quantiles as JSON.
 pub(super) fn json(latencies: &Latencies) -> Value {
     let of = |one: &Option<Quantiles>| {
         one.map(
@@ -119,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn old_readings_leave_the_window() {
+    fn window_evicts_old_samples() {
         let mut recent = LatencyWindow::default();
         assert_eq!(recent.note([spread([5; 3], 5), spread([0; 3], 0)]), [None, None]);
         let slow = recent.note([spread([5, 5, 6], 6), spread([0; 3], 0)]);

@@ -28,7 +28,7 @@ use tonic::codegen::http::{HeaderMap, HeaderValue, Method, Response, StatusCode,
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// The files and the data of the console.
+/// A console resource: a static file or a data endpoint.
 pub(super) enum Page {
     File(&'static File),
     Stream,
@@ -56,7 +56,6 @@ impl Page {
         }
     }
 
-    /// Serves this resource.
     pub(super) async fn serve<B: Backend>(self, shared: &Arc<Shared<B>>, parts: &Parts) -> Response<Body> {
         let members = origins::of_members(&shared.backend.client_urls());
         let origin = origins::allowed(&parts.headers, &members);
@@ -98,7 +97,7 @@ impl Page {
     }
 }
 
-/// Returns the value of a parameter in a query string, as it was sent.
+/// Returns the raw, undecoded value of a query parameter.
 fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
     let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     pairs.find(|(given, _)| *given == name).map(|(_, value)| value)

@@ -1,4 +1,4 @@
-//! Adds this member's requests and resources to the reports that all consoles collect.
+//! Adds this member's request and resource statistics to the reports that consoles collect.
 
 use super::frame;
 use super::latency::LatencyWindow;

@@ -1,6 +1,6 @@
 //! Serves `/console/stream`: the state of all members twice a second, as server-sent events.
 //!
-//! A subscriber holds a few messages at most. One that does not read for a while is dropped, and so is one that has lost its permission.
+//! Each subscriber has a small message buffer. A subscriber is dropped if it stops reading or loses its permission.
 
 use super::broadcaster::{SUBSCRIBERS_MAX, Subscriber};
 use super::frame::{self, FrameContext};
@@ -29,7 +29,7 @@ use tonic::codegen::http::{HeaderValue, Response, header, request::Parts};
 /// Interval between messages.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// A read that is not confirmed within this time is shown as not confirmed.
+/// Timeout for the linearizable read probe, after which the read is shown as unconfirmed.
 const CONFIRMED_WITHIN: Duration = Duration::from_millis(400);
 
 /// Capacity of the channel between a subscriber's task and its connection.
@@ -115,7 +115,7 @@ async fn broadcast_state<B: Backend>(
     }
 }
 
-/// Returns the time until a linearizable read is confirmed; `None` when it takes too long.
+/// Measures the latency of confirming a linearizable read. Returns `None` on timeout.
 async fn confirm_a_read<B: Backend>(shared: &Shared<B>) -> Option<Duration> {
     let began = Instant::now();
     let confirmed = tokio::time::timeout(CONFIRMED_WITHIN, shared.read_barrier()).await;

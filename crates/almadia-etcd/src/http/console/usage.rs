@@ -12,10 +12,10 @@ use almadia_proto::message;
 use serde_json::{Value, json};
 use tonic::Status;
 
-/// Rows of the size report; the smaller prefixes are only counted.
+/// Maximum number of rows in the size report. The remaining, smaller prefixes are only counted.
 const PREFIXES_MAX: u32 = 50;
 
-/// Rows for each measure of the activity report.
+/// Maximum number of rows per metric in the activity report.
 const ACTIVITIES_MAX: u32 = 10;
 
 /// Maximum number of quotas listed, fullest first.
@@ -60,7 +60,7 @@ pub(super) async fn activity<B: Backend>(shared: &Shared<B>, caller: Caller) -> 
     Ok(json.to_string())
 }
 
-/// Returns the quotas that are closest to a limit, and the number of all quotas.
+/// Returns the quotas with the highest utilization, and the total number of quotas.
 pub(super) async fn quotas<B: Backend>(shared: &Shared<B>, caller: Caller) -> Result<String, Status> {
     let listed = quotas::list(shared, caller, pb::QuotaListRequest::default()).await?;
     let mut all = listed.answer.0.quotas;
