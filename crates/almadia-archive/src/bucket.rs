@@ -1,4 +1,4 @@
-//! Moves files to and from one folder of an S3 bucket, in bounded memory.
+//! Uploads and downloads files in one S3 bucket folder, using bounded memory.
 
 mod settings;
 
@@ -51,7 +51,7 @@ const LOCK_REFUSALS: [&str; 6] = [
 
 /// The outcome of deleting a backup.
 pub enum Deletion {
-    /// The object is gone.
+    /// The object no longer exists.
     Deleted,
     /// The object is under retention. Contains the store's reason.
     Locked(String),
@@ -75,7 +75,7 @@ struct PutStyle {
 }
 
 impl Bucket {
-    /// Opens `BUCKET/FOLDER` with the settings of the environment.
+    /// Opens `BUCKET/FOLDER`, configured from environment variables.
     pub(crate) fn open(place: &str, retry_for: Duration) -> Result<Self, CommandError> {
         let mut parts = place.split('/').filter(|part| !part.is_empty());
         let is_name = |name: &&str| {
@@ -119,8 +119,8 @@ impl Bucket {
         }
     }
 
-    /// The files of the folder whose names begin with `prefix`, with their bytes. The library fails a whole listing at a key that
-    /// is no path, such as `FOLDER//old.db`, so the store must not list other programs' objects.
+    /// Lists the names and sizes of the files that start with `prefix`. Filtering is server-side, because the S3
+    /// library fails the whole listing if an unrelated key is not a valid path, such as `FOLDER//old.db`.
     pub(crate) async fn list(&self, prefix: &str) -> Result<BTreeMap<String, u64>, CommandError> {
         let (prefix, mut files, mut page_token) = (self.key(prefix), BTreeMap::new(), None);
         loop {
@@ -142,7 +142,7 @@ impl Bucket {
         }
     }
 
-    /// Sends checksums only when the store demands them: some stores reject S3's checksum headers.
+    /// Uploads a file. Sends checksums only if required, because some stores reject S3's checksum headers.
     pub(crate) async fn upload(&self, path: &Path, name: &str) -> Result<(), CommandError> {
         let has_checksums = self.settings.get_config_value(&Setting::Checksum).is_some();
         match self.upload_with(&self.store, path, name).await {
@@ -153,7 +153,7 @@ impl Bucket {
         }
     }
 
-    /// Stores an object with one request. Where the store supports that, an existing object is never replaced.
+    /// Stores an object in one request. Never overwrites an object if the store supports conditional writes.
     pub(crate) async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), CommandError> {
         let (key, payload) = (self.key(name), PutPayload::from_iter(parts));
         loop {
@@ -213,7 +213,7 @@ impl Bucket {
         outcome
     }
 
-    /// Downloads a file of the folder, or the object that the folder's own name stands for. `None` if there is none.
+    /// Downloads the file `name`, or by default the object at the folder path itself. Returns `None` if not found.
     pub(crate) async fn download(
         &self,
         name: Option<&str>,
@@ -236,7 +236,7 @@ impl Bucket {
         Ok(Some(path))
     }
 
-    /// Downloads an object to an anonymous file, which disappears however the process exits.
+    /// Downloads an object to an anonymous temporary file, which is removed even if the process crashes.
     pub(crate) async fn download_unnamed(
         &self,
         name: &str,

@@ -1,6 +1,6 @@
 //! Encrypts backups to age recipients, and decrypts them with age identities.
 //!
-//! No message repeats a key: a private key may have been given where a public key or a file name was expected.
+//! Messages never include a key, because a private key may have been passed instead of a public key or file name.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -66,16 +66,16 @@ impl std::fmt::Debug for Identities {
     }
 }
 
-/// Encrypts if there are recipients. The output is complete only after [`EncryptingWriter::finish`].
+/// A writer that encrypts if there are recipients. Call [`EncryptingWriter::finish`] to complete the output.
 #[non_exhaustive]
 pub enum EncryptingWriter<W> {
-    /// Without recipients.
+    /// Unencrypted, because there are no recipients.
     Plain(W),
     /// Encrypted with age.
     Encrypted(Box<StreamWriter<W>>),
 }
 
-/// Why a file cannot be decrypted. Displays as the rest of a sentence that begins with the file's name.
+/// A decryption error. Its message is worded to follow the file name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UnlockError {
     #[error("is encrypted: specify the file with its age private key with --identity")]
@@ -111,7 +111,7 @@ impl RecipientArguments {
 }
 
 impl Recipients {
-    /// Whether backups stay unencrypted.
+    /// Returns true if there are no recipients, which disables encryption.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -142,7 +142,7 @@ impl Recipients {
         Ok(out.finish()?.0)
     }
 
-    /// An empty `text` is an error: an unset variable must not switch the encryption off.
+    /// Adds recipients. An empty `text` is an error, so that an unset variable cannot disable encryption.
     fn add(&mut self, origin: &str, text: &str) -> Result<(), CommandError> {
         let invalid = |why: &str| CommandError::usage(format!("{origin} {why}"));
         let text = text.replace(',', " ");
@@ -226,7 +226,7 @@ impl Identities {
         self.0.is_empty()
     }
 
-    /// Reads the age header, and nothing after it.
+    /// Starts decryption, reading only the age header.
     pub(crate) fn decrypt<R: Read>(&self, input: R) -> Result<StreamReader<R>, UnlockError> {
         if self.is_empty() {
             return Err(UnlockError::NoIdentity);
@@ -239,7 +239,7 @@ impl Identities {
         })
     }
 
-    /// The file itself, or if it is encrypted, a decrypted copy in `scratch`.
+    /// Decrypts a file into `scratch` and returns the copy. An unencrypted file is returned unchanged.
     pub fn decrypt_file(&self, path: PathBuf, scratch: &Path) -> Result<PathBuf, CommandError> {
         let file = File::open(&path).map_err(cannot_use(&path))?;
         let mut magic = [0; MAGIC.len()];
@@ -266,7 +266,7 @@ impl Identities {
     }
 }
 
-/// Collects what is written, without one large allocation.
+/// A writer that collects its output in separate buffers to avoid one large allocation.
 struct Parts(Vec<Bytes>);
 
 impl Write for Parts {
@@ -319,7 +319,7 @@ pub(crate) mod tests {
     use super::*;
     use age::secrecy::ExposeSecret;
 
-    /// A new key pair. The private key is in `directory`, in a file as an editor on Windows would save it.
+    /// Generates a key pair, and writes the private key to a Windows-style text file in `directory`.
     #[expect(deprecated, reason = "X25519 is the usual kind of key")]
     pub(crate) fn key_pair(directory: &Path) -> (RecipientArguments, IdentityArguments) {
         let identity = age::x25519::Identity::generate();

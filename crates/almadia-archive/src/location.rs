@@ -25,7 +25,7 @@ const NAME_PREFIX: &str = "almadia-";
 
 const UNFINISHED: &str = ".almadia-unfinished-";
 
-/// An unfinished file that has not grown for this long was left by a killed command.
+/// Time after which an unmodified temporary file is considered abandoned by a killed process.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
 /// A backup location.
@@ -36,12 +36,12 @@ pub enum BackupLocation {
     Bucket(Bucket),
 }
 
-/// The name of a backup that is created now.
+/// Returns a backup file name for the current time.
 pub fn new_name() -> String {
     Utc::now().format(NAME).to_string()
 }
 
-/// When a backup was taken, by the clock of its job; `None` for the name of another file.
+/// Parses the creation time (on the job's clock) from a backup name. Returns `None` for other file names.
 pub fn time_ms(name: &str) -> Option<i64> {
     let time = NaiveDateTime::parse_from_str(name.strip_suffix(SUFFIX).unwrap_or(name), NAME);
     Some(time.ok()?.and_utc().timestamp_millis())
@@ -94,7 +94,7 @@ impl BackupLocation {
         }
     }
 
-    /// An empty file for [`BackupLocation::store`] that only its owner can read.
+    /// Creates an empty staging file for [`BackupLocation::store`], readable only by its owner.
     pub fn stage(&self) -> Result<NamedTempFile, CommandError> {
         let directory = match self {
             Self::Directory(path) => path.clone(),
@@ -120,7 +120,7 @@ impl BackupLocation {
         }
     }
 
-    /// Stores a file from memory, atomically. If the name exists, that file stays: a name determines its content.
+    /// Atomically stores a file from memory. An existing file is kept, because equal names imply equal content.
     pub async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), CommandError> {
         match self {
             Self::Directory(path) if path.join(name).exists() => Ok(()),
@@ -138,7 +138,7 @@ impl BackupLocation {
         }
     }
 
-    /// Reads a range of a file, or less at its end. `None` if there is no such file.
+    /// Reads a byte range, truncated at the end of the file. Returns `None` if the file does not exist.
     pub async fn read(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, CommandError> {
         match self {
             Self::Directory(path) => {

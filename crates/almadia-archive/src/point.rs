@@ -1,7 +1,7 @@
 //! Parses `--to-time` and `--to-revision`, and prints times.
 //!
-//! It never guesses a time zone. The flags are parsed after the history is opened, not by clap, so that the error for a
-//! bad time can name the nearest restorable point.
+//! Time zones are never inferred. The flags are parsed after the history is opened, not by clap, so that the error for
+//! a bad time can name the nearest restorable point.
 
 use almadia_client::error::CommandError;
 use almadia_client::parse;
@@ -26,9 +26,9 @@ pub struct PointArguments {
 /// A requested point in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// Right after this revision.
+    /// The state immediately after this revision.
     Revision(i64),
-    /// Milliseconds since 1970.
+    /// A Unix timestamp in milliseconds.
     Time(u64),
     /// Milliseconds before now.
     Age(u64),
@@ -38,7 +38,7 @@ pub enum Target {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadTime {
     cause: String,
-    /// The likely meaning, from which to search the nearest restorable point: the time read as UTC, or now.
+    /// A best guess used to find the nearest restorable point: the time interpreted as UTC, or the current time.
     pub guess: Target,
 }
 
@@ -64,7 +64,7 @@ impl Target {
 }
 
 impl BadTime {
-    /// The error of the command. `nearest` describes the nearest restorable point, if there is one.
+    /// Converts to a command error. `nearest` describes the nearest restorable point, if any.
     pub fn into_error(self, nearest: Option<String>) -> CommandError {
         CommandError::usage(match nearest {
             Some(nearest) => format!("{}; the nearest restorable point is {nearest}", self.cause),
@@ -73,7 +73,7 @@ impl BadTime {
     }
 }
 
-/// This machine's clock, in milliseconds since 1970.
+/// Returns the current Unix time in milliseconds.
 pub fn now_ms() -> u64 {
     Utc::now().timestamp_millis().max(0).cast_unsigned()
 }
@@ -95,7 +95,7 @@ pub fn format_point(revision: i64, time_ms: u64) -> String {
     }
 }
 
-/// Parses a revision, which is positive.
+/// Parses a positive revision number.
 pub fn revision(text: &str) -> Result<i64, &'static str> {
     let revision = text.trim().parse().ok().filter(|revision| *revision > 0);
     revision.ok_or("expected a revision, which is a whole number from 1")
@@ -166,7 +166,7 @@ fn ambiguity(age: &str) -> Option<&'static str> {
         .then_some("M is ambiguous; write m for minutes, or 30d for a month")
 }
 
-/// Reads `10m`, `1d12h`, `-10m`, `now-10m` and `10 minutes ago`.
+/// Parses a relative time such as `10m`, `1d12h`, `-10m`, `now-10m` or `10 minutes ago`.
 fn age_ms(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase().replace([' ', '\t'], "");
     if text == "now" {
@@ -202,7 +202,7 @@ fn age_ms(text: &str) -> Option<u64> {
     total_ms
 }
 
-/// RFC 3339 and ISO 8601, with or without seconds. `%.f` also matches no fraction.
+/// RFC 3339 and ISO 8601, with or without seconds. The fraction in `%.f` is optional.
 const DATE_FORMATS: [&str; 5] = [
     "%Y-%m-%dT%H:%M:%S%.f",
     "%Y-%m-%d %H:%M:%S%.f",
@@ -211,7 +211,7 @@ const DATE_FORMATS: [&str; 5] = [
     "%Y%m%dT%H%M%S%.f",
 ];
 
-/// Reads a timestamp with a zone from upper-case text.
+/// Parses an uppercase timestamp that includes a time zone.
 fn timestamp_ms(text: &str) -> Option<i64> {
     if let Some(seconds) = text.strip_prefix('@') {
         let since_1970 = parse::duration(&format!("{seconds}s")).ok()?;
@@ -238,7 +238,7 @@ fn timestamp_ms(text: &str) -> Option<i64> {
     Some(time.timestamp_millis())
 }
 
-/// Reads a timestamp or a date that has no zone, or only an ambiguous name such as CST.
+/// Parses a timestamp or date that has no time zone, or an ambiguous one such as CST.
 fn local_time(text: &str) -> Option<NaiveDateTime> {
     let text = text.replace(',', ".");
     let (bare, _) = split_zone_name(&text);

@@ -1,4 +1,4 @@
-//! Declares the flags for the download of a snapshot.
+//! Defines the snapshot download flags.
 
 use almadia_client::snapshot::MaxRate;
 

@@ -1,6 +1,6 @@
 //! Stores snapshots and a continuous archive in a directory or an S3 bucket: `almadia backup`.
 //!
-//! An old backup is deleted only after a new one is completely stored. Files with foreign names are never deleted.
+//! An old backup is deleted only after a new one is completely stored. Files with unrecognized names are never deleted.
 
 mod create;
 mod download;

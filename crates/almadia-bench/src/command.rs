@@ -39,7 +39,7 @@ struct ArrivalArguments {
 }
 
 impl BenchCommand {
-    /// Runs the benchmark as a user that needs read and write permission for the prefix `almadia-bench`.
+    /// Runs the benchmark. The user needs read and write permission for the prefix `almadia-bench`.
     pub fn run(&self, global: &GlobalOptions, login: &LoginArguments) -> ExitCode {
         match &self.0 {
             Selection::Workloads(arguments, more) => {

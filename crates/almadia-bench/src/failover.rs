@@ -1,7 +1,7 @@
 //! Kills the leader and measures the time without acknowledged writes: `almadia bench failover`.
 //!
-//! Writes are sent to the remaining members at fixed times, whether earlier ones were answered or not, so that the first possible
-//! write is noticed. It kills only the given processes.
+//! Writes are sent to the surviving members at a fixed rate without waiting for responses, so that recovery is detected
+//! as early as possible. Only the specified processes are killed.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -25,7 +25,7 @@ use almadia_client::login::LoginArguments;
 use almadia_client::output::{Report, tell};
 use almadia_testbed::writers::longest_silence;
 
-/// Connections to each remaining member.
+/// Number of connections to each surviving member.
 const CONNECTIONS_EACH: usize = 2;
 /// Maximum number of calls in flight, which exceeds the number due in the longest run.
 const CLIENTS_MAX: usize = 16_384;
@@ -62,7 +62,7 @@ pub struct FailoverArguments {
     pub after: Duration,
 }
 
-/// The effect of one kill.
+/// The write outage caused by killing the leader once.
 #[derive(Clone, Debug, PartialEq)]
 struct Gap {
     /// Time from the kill to the first acknowledgement of a write sent after it, or `None` if there was none.
@@ -202,7 +202,7 @@ fn gap(load: &Load, killed: Instant) -> Gap {
     }
 }
 
-/// Starts the member again; returns its process ID.
+/// Restarts the member and returns its PID.
 fn restart(command: &str, member: usize) -> Result<u32, CommandError> {
     let failed = |why: String| CommandError::failed(format!("--restart failed: {why}"));
     let output = Command::new("sh")
@@ -279,7 +279,7 @@ fn render(gaps: &[Gap]) -> Report {
     report
 }
 
-/// A paragraph with one line for each run and reason; empty without failures.
+/// Formats the failures, one line per run and reason. Returns an empty string if there are none.
 fn failures(gaps: &[Gap]) -> String {
     let mut text = String::new();
     for (run, gap) in (1..).zip(gaps) {
@@ -299,7 +299,7 @@ mod tests {
 
     /// A write sent before the kill and acknowledged after it does not end the gap.
     #[test]
-    fn gap_ends_with_first_write_sent_after_kill() {
+    fn outage_ends_with_first_write_sent_after_leader_kill() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut load = Load::empty();

@@ -38,7 +38,7 @@ use almadia_client::output::Report;
 #[doc(hidden)]
 pub use self::SpecialBenchmark as Special;
 
-/// The largest value: a message must fit the initial window of an HTTP/2 stream.
+/// Maximum value size, so that a message fits in the initial window of an HTTP/2 stream.
 const VALUE_BYTES_MAX: u64 = 60_000;
 
 /// The arguments of `almadia bench`.
@@ -164,7 +164,7 @@ pub fn run(arguments: &BenchArguments, global: &GlobalOptions) -> ExitCode {
     run_as(arguments, global, &LoginArguments::default())
 }
 
-/// Runs the benchmark as a user that needs read and write permission for the prefix `almadia-bench`.
+/// Runs the benchmark as the given user, who needs read and write permission for the prefix `almadia-bench`.
 pub fn run_as(arguments: &BenchArguments, global: &GlobalOptions, login: &LoginArguments) -> ExitCode {
     run_with_arrivals(arguments, Arrivals::Even, global, login)
 }

@@ -1,7 +1,7 @@
 //! Encodes requests and reads the few needed fields of responses.
 //!
-//! This is the generator's hot path. It knows the wire format of protocol buffers and the field numbers of etcd's services; a test
-//! compares them with the generated types. Besides the given buffer it allocates nothing per request.
+//! This is the load generator's hot path. It hard-codes the protobuf wire format and etcd's field numbers, which a test
+//! checks against the generated types. It allocates nothing per request beyond the given buffer.
 
 use super::engine::method::Method;
 
@@ -69,8 +69,8 @@ pub fn put_with_lease(out: &mut Vec<u8>, key: &[u8], value: &[u8], lease: u64) {
     number(out, 3, lease);
 }
 
-/// Appends a `TxnRequest`: if the key was last written at `revision` (0: if it does not exist), write it, else read it.
-/// `lease` 0 is none.
+/// Appends a `TxnRequest` that writes the key if its mod revision is `revision` (0 for a missing key), and otherwise
+/// reads it. A `lease` of 0 means no lease.
 pub fn guarded_put(out: &mut Vec<u8>, key: &[u8], revision: u64, value: &[u8], lease: u64) {
     put_if(out, key, revision, value, lease);
     otherwise_read(out, key);
@@ -86,7 +86,7 @@ pub fn put_if(out: &mut Vec<u8>, key: &[u8], revision: u64, value: &[u8], lease:
     });
 }
 
-/// Appends a `TxnRequest`: if the key was last written at `revision`, delete it, else read it.
+/// Appends a `TxnRequest` that deletes the key if its mod revision is `revision`, and otherwise reads it.
 pub fn guarded_delete(out: &mut Vec<u8>, key: &[u8], revision: u64) {
     guarded(out, key, revision, |operation| {
         nested(operation, 3, |request| bytes(request, 1, key));
@@ -110,7 +110,7 @@ fn otherwise_read(out: &mut Vec<u8>, key: &[u8]) {
     });
 }
 
-/// Appends an operation to a `TxnRequest` that only writes.
+/// Appends a put operation to a write-only `TxnRequest`.
 pub fn put_in_txn(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     nested(out, 2, |operation| {
         nested(operation, 2, |request| put(request, key, value))
@@ -140,11 +140,11 @@ pub struct Watch<'a> {
     pub key: &'a [u8],
     /// End of the range.
     pub end: &'a [u8],
-    /// The first revision to send; 0: from now on.
+    /// The first revision to send, or 0 to watch only future changes.
     pub start_revision: u64,
-    /// Send progress notifications from time to time.
+    /// Whether to send periodic progress notifications.
     pub progress_notify: bool,
-    /// Include the previous pair.
+    /// Whether to include the previous key-value pair.
     pub prev_kv: bool,
 }
 
@@ -205,7 +205,7 @@ pub struct Event<'a> {
     pub value: &'a [u8],
 }
 
-/// The events of a `WatchResponse`, in its order.
+/// Iterates over the events of a `WatchResponse` in order.
 pub fn events(answer: &[u8]) -> impl Iterator<Item = Event<'_>> {
     all_bytes(answer, 11).map(|event| {
         let pair = find_bytes(event, 2);
@@ -313,7 +313,7 @@ enum Field<'a> {
     Bytes(&'a [u8]),
 }
 
-/// The fields of a message; ends early at the first malformed one.
+/// Iterates over the fields of a message, stopping at the first malformed one.
 fn fields(mut message: &[u8]) -> impl Iterator<Item = (u64, Field<'_>)> {
     std::iter::from_fn(move || {
         let tag = read_varint(&mut message)?;

@@ -1,13 +1,13 @@
-//! Reads processor time, memory and written bytes of processes and disks from `/proc`.
+//! Reads CPU time, memory usage and disk writes from `/proc`.
 //!
-//! The bytes written by a dedicated disk are exact. The kernel's count for a process (`/proc/PID/io`) adds a whole folio of up to
-//! hundreds of KiB for each small write to a cached file: it showed 250 KiB for a write of which 15 KiB reached the disk. But it is
-//! exact for writes past the page cache, and excludes other processes. There are no figures on a system without `/proc`, or for
-//! another user's process.
+//! The write count of a dedicated disk is exact. The per-process count (`/proc/PID/io`) charges a whole folio of up to
+//! hundreds of KiB for each small buffered write: it reported 250 KiB when 15 KiB reached the disk. However, it is
+//! exact for direct I/O and excludes other processes. No metrics are available without `/proc`, or for another user's
+//! process.
 
 use std::time::Duration;
 
-/// The unit of `/proc/diskstats`, whatever sectors the disk has.
+/// The sector size used by `/proc/diskstats`, regardless of the disk's physical sector size.
 const SECTOR_BYTES: u64 = 512;
 
 /// The resources that one or more processes have used since their start.
@@ -60,7 +60,7 @@ impl Usage {
     }
 }
 
-/// Bytes that the device `only`, or all disks, have written since this machine started.
+/// Returns the bytes written since boot to the device `only`, or by default to all disks.
 pub fn disks_written_bytes(only: Option<&str>) -> Option<u64> {
     let is_disk = |name: &str| {
         // Stacked devices would count the writes of the disks below them twice.
@@ -74,7 +74,7 @@ pub fn disks_written_bytes(only: Option<&str>) -> Option<u64> {
     Some(sectors * SECTOR_BYTES)
 }
 
-/// Bytes that a process wrote, without those that were discarded before they reached the disk.
+/// Returns the bytes written by a process, excluding writes that were cancelled before reaching the disk.
 fn written_by(io: &str) -> Option<u64> {
     let written = number_after(io, "write_bytes:")?;
     Some(written.saturating_sub(number_after(io, "cancelled_write_bytes:")?))
@@ -92,7 +92,7 @@ fn sectors_written(diskstats: &str, counts: impl Fn(&str) -> bool) -> Option<u64
     each.reduce(|sum, sectors| sum + sectors)
 }
 
-/// utime + stime of a stat line. The program's name may contain blanks and parentheses.
+/// Parses utime + stime from a stat line. The process name may contain spaces and parentheses.
 fn ticks_of(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace();

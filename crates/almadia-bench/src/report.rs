@@ -1,4 +1,4 @@
-//! Formats the benchmark's results as a table, also for Markdown, or as JSON.
+//! Formats benchmark results as a Markdown table or as JSON.
 
 use serde_json::{Value, json};
 
@@ -6,9 +6,9 @@ use super::process::Usage;
 use super::summary::{ClusterMetrics, Summary};
 use almadia_client::output::{column_widths, size};
 
-/// The results of one load.
+/// The results of one workload.
 pub struct Cell {
-    /// The name of the load: "put 256 B".
+    /// The workload name, such as "put 256 B".
     pub workload: String,
     /// The number of clients.
     pub clients: usize,
@@ -65,7 +65,7 @@ pub fn table(cells: &[Cell]) -> String {
     markdown(&HEADER, &rows)
 }
 
-/// The failures, one line for each reason; empty without failures.
+/// Formats the failures, one line per reason. Returns an empty string if there are none.
 pub fn failures(cells: &[Cell]) -> String {
     let mut text = String::new();
     for cell in cells {

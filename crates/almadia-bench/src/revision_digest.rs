@@ -1,7 +1,7 @@
-//! Describes sets of revisions by two numbers, to compare received with written ones.
+//! Computes digests of revision sets, to compare received revisions with written ones.
 
-/// The count and a sum over a set of revisions. Two digests with the same count and sum describe the same revisions, except for one
-/// chance in 2^64.
+/// An order-independent digest of a set of revisions: their count and the sum of their hashes. The collision
+/// probability is 1 in 2^64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RevisionDigest {
     /// The number of revisions.
@@ -10,20 +10,20 @@ pub struct RevisionDigest {
 }
 
 impl RevisionDigest {
-    /// Counts a revision, in any order.
+    /// Adds a revision. The order of calls does not matter.
     pub fn add(&mut self, revision: u64) {
         self.count += 1;
         self.sum = self.sum.wrapping_add(mixed(revision));
     }
 
-    /// Adds another digest.
+    /// Merges another digest into this one.
     pub fn add_all(&mut self, other: Self) {
         self.count += other.count;
         self.sum = self.sum.wrapping_add(other.sum);
     }
 }
 
-/// Spreads a number over all 64 bits (the last step of splitmix64), so that different sets have different sums.
+/// Hashes a number with the splitmix64 finalizer, so that different sets have different sums.
 fn mixed(number: u64) -> u64 {
     let mut mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,6 +1,6 @@
-//! Runs a benchmark: writes keys, measures each load on one or two clusters, prints.
+//! Preloads keys, measures each workload on one or two clusters, and prints the results.
 //!
-//! Two clusters are measured in the order A B B A A B …, so that a disturbance of the machine affects both.
+//! Two clusters are measured in the order A B B A A B …, so that background noise on the machine affects both.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -137,7 +137,7 @@ impl Bench<'_> {
             .even_connections_of(clients, self.targets[0].addresses.len())
     }
 
-    /// Host and port of each of the connections of `clients` clients.
+    /// Returns the address of each connection needed for `clients` clients.
     fn places(&self, target: &Target, clients: usize) -> Result<Vec<Address>, CommandError> {
         let connections = target.connections(self.arguments.target, self.connections_of(clients));
         self.foreground.block_on(connections)
@@ -171,7 +171,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Measures one load on all targets, round by round.
+    /// Measures one workload on all targets, round by round.
     fn measure(&mut self, shape: Shape) -> Result<Vec<Cell>, CommandError> {
         let mut results: Vec<Vec<SliceResult>> = self.targets.iter().map(|_| Vec::new()).collect();
         for round in 0..self.arguments.rounds {
@@ -321,7 +321,7 @@ fn shown(kind: Kind, mut result: SliceResult) -> SliceResult {
     result
 }
 
-/// The events of a slice as a separate result; their cost is part of the slice.
+/// Extracts a slice's watch events as a separate result. Their resource usage stays attributed to the slice.
 fn of_events(slice: &SliceResult) -> Option<SliceResult> {
     let mut load = Load::empty();
     load.add(slice.events.as_ref()?);

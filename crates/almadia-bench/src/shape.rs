@@ -65,7 +65,7 @@ impl BenchArguments {
         named.collect()
     }
 
-    /// The numbers of clients: as given, or the default.
+    /// Returns the client counts from the command line, or the defaults.
     pub fn client_counts(&self, default: &[usize]) -> Vec<usize> {
         match &self.clients[..] {
             [] => default.to_vec(),
@@ -92,7 +92,7 @@ impl BenchArguments {
         connections(self.single.watch_connections, watchers)
     }
 
-    /// Calls per second; `None` is the closed loop.
+    /// Returns the calls per second, or `None` for closed-loop load.
     pub fn rate_of(&self, shape: Shape) -> Option<f64> {
         self.rate.or(shape.kind.rate_default(shape.watchers))
     }
@@ -112,7 +112,7 @@ impl BenchArguments {
         }
     }
 
-    /// The watchers that run during the load.
+    /// Returns the options for the watchers that run alongside the workload.
     pub fn watching(&self, shape: Shape) -> WatchOptions {
         let is_kube = shape.kind == Kind::Kube;
         WatchOptions {
@@ -159,7 +159,7 @@ impl BenchArguments {
         kinds
     }
 
-    /// The size of values matters only for loads that write.
+    /// Returns the value sizes to test, which are only relevant to write workloads.
     fn value_sizes(&self, kind: Kind) -> Vec<usize> {
         let all = self.value_bytes.iter().map(|bytes| *bytes as usize);
         // A value tells the watchers when its put was due.

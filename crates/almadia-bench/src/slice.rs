@@ -17,16 +17,16 @@ use almadia_client::global::Address;
 /// Timeout for creating all watches.
 const WATCHING_MAX: Duration = Duration::from_secs(30);
 
-/// The settings of a slice.
+/// The parameters of a slice, which is one timed run of a workload against one cluster.
 #[derive(Clone, Debug)]
 pub struct Slice {
     /// The workload.
     pub spec: Spec,
     /// Total number of clients across all threads.
     pub clients: usize,
-    /// Operations per second; `None` is the closed loop.
+    /// Operations per second, or `None` for closed-loop load.
     pub rate: Option<f64>,
-    /// The distribution of a fixed rate.
+    /// The arrival distribution in fixed-rate mode.
     pub arrivals: Arrivals,
     /// Number of load generator threads.
     pub threads: usize,
@@ -34,13 +34,13 @@ pub struct Slice {
     pub warm_up: Duration,
     /// Duration of the measurement.
     pub duration: Duration,
-    /// The watchers of the load's writes, and their connections.
+    /// The options and connection addresses of the watchers, if any.
     pub watching: Option<(WatchOptions, Vec<Address>)>,
 }
 
 /// The result of a slice.
 pub struct SliceResult {
-    /// Operations, latencies, failures.
+    /// The operation count, latencies and failures.
     pub load: Load,
     /// The watchers' events, if any. Their failures are also included in `load`.
     pub events: Option<Load>,
@@ -50,7 +50,7 @@ pub struct SliceResult {
     pub server_cpu: Option<Duration>,
     /// Bytes written to the cluster's disk, or to all disks of this machine.
     pub disk_bytes: Option<u64>,
-    /// Bytes the members wrote, if their processes are known.
+    /// Bytes written by the members, if their PIDs are known.
     pub written_bytes: Option<u64>,
     /// CPU time of the load generator, if only this workload used it.
     pub generator_cpu: Option<Duration>,
@@ -68,7 +68,7 @@ impl SliceResult {
     }
 }
 
-/// Runs one slice over `connections` (host and port of each).
+/// Runs one slice, opening a connection to each address in `connections`.
 pub fn run(
     slice: &Slice,
     target: &Target,
@@ -118,7 +118,7 @@ fn wait_for_watchers(watching: &WatchOptions, board: &SharedWatchState) -> Resul
     Ok(())
 }
 
-/// The calls of a slice, and the watched writes among them.
+/// Runs the calls of a slice, and returns the result and digests of the watched writes.
 fn calls(
     slice: &Slice,
     target: &Target,
@@ -175,7 +175,7 @@ fn panicked() -> CommandError {
     CommandError::failed("a load generator thread panicked")
 }
 
-/// Runs a finite workload to its end; returns the number of failed calls and the reasons.
+/// Runs a finite workload to completion. The result includes the failure counts by reason.
 pub fn complete(
     workload: &mut dyn Workload,
     target: &Target,
@@ -200,16 +200,16 @@ pub fn complete(
 pub struct Sample {
     /// The time of the sample.
     pub at: Instant,
-    /// The members' usage, if their processes are known.
+    /// The members' resource usage, if their PIDs are known.
     pub servers: Option<Usage>,
-    /// This program's usage.
+    /// The load generator's resource usage.
     pub generator: Usage,
     disk_bytes: Option<u64>,
 }
 
 #[cfg(test)]
 impl Sample {
-    /// A sample without any usage.
+    /// Returns a sample with zero usage.
     pub fn idle(at: Instant) -> Self {
         Self {
             at,
@@ -220,7 +220,7 @@ impl Sample {
     }
 }
 
-/// Sleeps until `moment` and returns the usage up to then.
+/// Sleeps until `moment`, then samples the cumulative resource usage.
 pub fn sample_at(moment: Instant, target: &Target) -> Result<Sample, CommandError> {
     std::thread::sleep(moment.saturating_duration_since(Instant::now()));
     let servers = match &target.pids[..] {
@@ -276,7 +276,7 @@ fn part_of(slice: &Slice, connections: &[Address], window: Window, thread: usize
     }
 }
 
-/// The size of one of `parts` shares of `whole`: they differ by at most one.
+/// Returns the size of one share when `whole` is split evenly into `parts`. Shares differ by at most one.
 fn share(whole: usize, part: usize, parts: usize) -> usize {
     whole / parts + usize::from(part < whole % parts)
 }
@@ -286,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_sum_to_whole() {
+    fn even_split_preserves_total() {
         for (whole, parts) in [(10, 3), (1, 2), (64, 4), (0, 2)] {
             let shares: Vec<usize> = (0..parts).map(|part| share(whole, part, parts)).collect();
             assert_eq!(shares.iter().sum::<usize>(), whole);

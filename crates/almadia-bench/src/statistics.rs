@@ -1,6 +1,6 @@
 //! Computes medians and ratios.
 
-/// The median; `None` without values. For an even count, the mean of the two in the middle.
+/// Returns the median, or `None` if empty. For an even count, this is the mean of the two middle values.
 pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<f64> = values.into_iter().filter(|value| value.is_finite()).collect();
     values.sort_by(f64::total_cmp);
@@ -12,7 +12,7 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
     }
 }
 
-/// `a / b`; `None` when that is undefined.
+/// Returns `a / b`, or `None` if the ratio is undefined.
 pub fn ratio(a: Option<f64>, b: Option<f64>) -> Option<f64> {
     let ratio = a? / b?;
     ratio.is_finite().then_some(ratio)
@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn medians_and_ratios() {
+    fn computes_medians_and_ratios() {
         assert_eq!(median([]), None);
         assert_eq!(median([3.0, 1.0, 2.0]), Some(2.0));
         assert_eq!(median([4.0, 1.0, f64::NAN, 2.0, 3.0]), Some(2.5));

@@ -41,12 +41,12 @@ pub struct Summary {
     pub operations: u64,
     /// All failures by reason.
     pub failures: BTreeMap<String, u64>,
-    /// Watchers missed events, or received wrong ones.
+    /// Whether any watcher missed events or received incorrect ones.
     pub is_wrong: bool,
 }
 
 impl Summary {
-    /// Combines slices.
+    /// Aggregates slice results into a summary.
     pub fn of(slices: &[SliceResult]) -> Self {
         let mut all = Load::empty();
         slices.iter().for_each(|slice| all.add(&slice.load));
@@ -126,7 +126,7 @@ impl ClusterMetrics {
     }
 }
 
-/// The median, over all rounds, of the ratios between neighbouring slices.
+/// Returns the median of the per-round ratios between the two clusters.
 pub fn ratios(subject: &[SliceResult], reference: &[SliceResult]) -> ClusterMetrics {
     assert_eq!(subject.len(), reference.len(), "slices run in pairs");
     let each: Vec<ClusterMetrics> = subject

@@ -1,7 +1,6 @@
-//! Describes a measured cluster: its addresses, its processes, its disk.
+//! Describes a cluster under test: its addresses, processes and disk.
 //!
-//! It also chooses the clients' connections. It calls the cluster with the ordinary client; the load itself does not pass through
-//! here.
+//! This module also assigns connections to members. Its own calls use the regular client, not the load generator.
 
 use std::time::Duration;
 
@@ -38,7 +37,7 @@ pub struct Target {
     /// The device that holds the cluster's data. With `None`, all disks of this machine are counted.
     pub disk: Option<String>,
     client: Cluster,
-    /// The token for the load, since the last `log_in`.
+    /// The auth token from the last `log_in`.
     token: Option<String>,
 }
 
@@ -66,7 +65,7 @@ impl Target {
         })
     }
 
-    /// Gets a new token for the load, if there is a user. Tokens expire, so each round begins with this.
+    /// Refreshes the auth token if a user is configured. Called before each round, because tokens expire.
     pub async fn log_in(&mut self) -> Result<(), CommandError> {
         if let Some(login) = self.client.login() {
             login.forget();
@@ -76,7 +75,7 @@ impl Target {
         Ok(())
     }
 
-    /// The token that the load sends.
+    /// Returns the auth token for the load generator.
     pub fn token(&self) -> Option<&str> {
         self.token.as_deref()
     }
@@ -98,7 +97,7 @@ impl Target {
         })
     }
 
-    /// A client for calls before and after the load.
+    /// Returns a client for setup and cleanup calls.
     pub fn client(&self) -> Cluster {
         self.client.again()
     }
@@ -125,7 +124,7 @@ impl Target {
         })
     }
 
-    /// The address of each of `connections` connections.
+    /// Assigns a member address to each of the requested connections.
     pub async fn connections(
         &self,
         receiver: Receiver,
@@ -181,7 +180,7 @@ impl Target {
         Ok(answer.into_inner())
     }
 
-    /// Compacts up to `revision` and waits until that is done, at most for `limit`.
+    /// Compacts up to `revision`, and waits up to `limit` for completion.
     pub async fn compact(&self, revision: u64, limit: Duration) -> Result<(), CommandError> {
         let message = CompactionRequest {
             revision: revision.cast_signed(),

@@ -1,6 +1,6 @@
 //! Watches all changes and checks that each arrives once and in order.
 //!
-//! Latency counts from the time when a put was due, which is in its value, to the time when its event was read. It never writes.
+//! Latency is measured from a put's scheduled time, stored in its value, until its event is read. Watchers never write.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -14,7 +14,7 @@ use super::revision_digest::RevisionDigest;
 use super::workload::STAMP_BYTES;
 use almadia_client::global::Address;
 
-/// Events may arrive for this long after the last write was acknowledged.
+/// Maximum time to wait for events after the last write is acknowledged.
 const LATE_MAX: Duration = Duration::from_secs(10);
 /// Time to wait for unexpected events after all expected ones have arrived.
 const SURPLUS: Duration = Duration::from_millis(50);
@@ -22,25 +22,25 @@ const SURPLUS: Duration = Duration::from_millis(50);
 /// A half-open key range.
 pub type KeyRange = (&'static [u8], &'static [u8]);
 
-/// The watchers and their keys.
+/// The configuration of a benchmark's watchers.
 #[derive(Clone, Debug)]
 pub struct WatchOptions {
     /// The number of watchers.
     pub watchers: usize,
-    /// Watches on each stream.
+    /// Number of watches per stream.
     pub per_stream: usize,
-    /// The watched ranges, used in turn.
+    /// The key ranges, which are assigned to watchers round-robin.
     pub ranges: Vec<KeyRange>,
-    /// The first revision to receive, which must exist, as must all after it; 0: from now on.
+    /// The first revision to receive, or 0 for only future changes. It and all later revisions must exist.
     pub start_revision: u64,
     /// Use kube-apiserver's options: the previous pair of each change, and progress notifications.
     pub as_kubernetes: bool,
 }
 
-/// The events that the watchers must have received in the end.
+/// The events that the watchers must have received by the end of the run.
 #[derive(Clone, Debug)]
 pub enum Expected {
-    /// The acknowledged writes to each range, and how many uncertain ones there were.
+    /// A digest of the acknowledged writes to each range, and the number of writes with an unknown outcome.
     Written(Vec<RevisionDigest>, u64),
     /// All events up to this revision.
     UpTo(u64),
@@ -181,7 +181,7 @@ impl<'a> Watchers<'a> {
         }
     }
 
-    /// Whether every watcher has received as much as expected.
+    /// Whether every watcher has received all expected events.
     fn is_complete(&self, expected: &Expected) -> bool {
         let ranges = self.watching.ranges.len();
         self.each.iter().enumerate().all(|(at, watcher)| match expected {

@@ -1,4 +1,4 @@
-//! Tests the watchers' checks against a hand-made server.
+//! Tests watch event validation against a fake server.
 
 use almadia_proto::etcdserverpb::WatchResponse;
 use almadia_proto::mvccpb::{Event as WireEvent, KeyValue};
@@ -53,7 +53,7 @@ fn digest(revisions: &[u64]) -> RevisionDigest {
     digest
 }
 
-/// The errors of a watcher that received these revisions, in these messages, where 5, 7 and 8 were written.
+/// Returns the errors for a watcher that receives the given batches of revisions when 5, 7 and 8 were written.
 fn complaints(messages: &[&[i64]], uncertain: u64) -> Vec<(String, u64)> {
     let (watching, board) = (watching(1, 1, 0), SharedWatchState::default());
     let mut watchers = Watchers::new(&watching, Instant::now(), &board);
@@ -69,8 +69,7 @@ fn complaints(messages: &[&[i64]], uncertain: u64) -> Vec<(String, u64)> {
     watchers.verdict().failures.into_iter().collect()
 }
 
-/// A complete, ordered sequence without duplicates passes, and every deviation is detected. These are the planted bugs
-/// of the check.
+/// A complete, ordered sequence without duplicates passes, and every injected deviation is detected.
 #[test]
 fn check_requires_each_event_once_and_in_order() {
     let says = |messages: &[&[i64]]| complaints(messages, 0);

@@ -1,4 +1,4 @@
-//! Lists the commands that talk to a cluster, and runs the one that was given.
+//! Defines and dispatches the commands that connect to a cluster.
 
 use std::process::ExitCode;
 
@@ -108,7 +108,7 @@ fn run_boxed(command: &ClientCommand, global: &GlobalOptions, login: LoginSource
     finish(Foreground::new().and_then(|foreground| foreground.block_on(execute(command, global, login))))
 }
 
-/// Runs a command that needs no cluster, so that endpoints and users in the environment do not matter; `None` for the others.
+/// Runs an offline command, ignoring endpoints and users in the environment. Returns `None` for other commands.
 fn run_locally(command: &ClientCommand, output: Output) -> Option<Result<Report, CommandError>> {
     use almadia_client::snapshot::{SnapshotCommand, restore, status};
     match command {

@@ -1,4 +1,4 @@
-//! Lists the client commands, and runs the one that was given.
+//! Defines and dispatches the client commands.
 //!
 //! An async function is compiled in the crate that polls it. This crate polls all client commands, so that they are
 //! optimized for size, and not with the server's costlier settings.

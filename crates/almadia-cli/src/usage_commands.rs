@@ -1,6 +1,6 @@
-//! Runs the commands that show and limit the use of the store.
+//! Runs the commands that report and limit storage usage.
 //!
-//! They are not variants of `ClientCommand`, because that enumeration is released and exhaustive.
+//! They are not variants of `ClientCommand`, because extending that exhaustive public enum would break the API.
 
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;

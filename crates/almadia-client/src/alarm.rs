@@ -68,7 +68,7 @@ async fn disarm(
     ))
 }
 
-/// The active alarms.
+/// Fetches the active alarms.
 pub async fn raised(cluster: &Cluster) -> Result<Vec<AlarmMember>, CommandError> {
     let answer = act(cluster, AlarmAction::Get, &AlarmMember::default()).await?;
     Ok(answer.alarms)
@@ -94,7 +94,7 @@ fn or_none(text: Option<String>) -> String {
     text.unwrap_or_else(|| "no alarms\n".to_owned())
 }
 
-/// The alarms as a table, unless there are none, and as JSON.
+/// Formats the alarms as a table and as JSON. The table is omitted if there are no alarms.
 fn render(alarms: &[AlarmMember], members: &[Member]) -> (Option<String>, Vec<Value>) {
     let name_of = |id| {
         let member = members.iter().find(|member| member.id == id);

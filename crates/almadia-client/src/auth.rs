@@ -11,9 +11,9 @@ use super::error::CommandError;
 use super::etcdctl::PrintableResponse;
 use super::output::Report;
 
-/// The user and the role with all permissions.
+/// The name of the superuser and of its role.
 const ROOT: &str = "root";
-/// The error when the user root exists without the role.
+/// The error returned when the root user lacks the root role.
 const NO_ROOT_ROLE: &str = "root user does not have root role";
 
 /// The subcommands of `almadia auth`.
@@ -68,7 +68,7 @@ async fn enable(cluster: &Cluster) -> Result<(), CommandError> {
     enabled.await.map(|_| ())
 }
 
-/// Grants the role root to the user root, as etcdctl does when it is missing.
+/// Grants the root role to the root user, as etcdctl does when the role is missing.
 async fn grant_root(cluster: &Cluster) -> Result<(), CommandError> {
     let added = cluster.ask(
         RetryPolicy::Freely,

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::etcdctl::PrintableResponse;
 use super::output::Report;
 
-/// The result of a successful change; `words` is etcdctl's text.
+/// Builds the report for a successful change. `words` is etcdctl's message.
 pub fn done(text: &str, json: Value, words: String, header: Option<ResponseHeader>) -> Report {
     Report::new(format!("{text}\n"), json).answering(PrintableResponse::done(format!("{words}\n"), header))
 }

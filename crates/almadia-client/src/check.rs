@@ -21,7 +21,7 @@ use super::position::Position;
 #[doc(hidden)]
 pub use self::OutputLanguage as Language;
 
-/// The prefix of all keys of the check.
+/// The prefix of all keys that the check writes.
 const KEY_PREFIX: &str = "almadia-check/";
 /// The number of keys written and read in turn.
 const KEYS: usize = 3;
@@ -186,7 +186,7 @@ impl Check {
             .map(|pair| String::from_utf8_lossy(&pair.value).into_owned()))
     }
 
-    /// The position from the response; if the server sends none, from its status right afterwards.
+    /// Returns the write's log position from the response, falling back to a status request if it is missing.
     async fn place(&mut self, position: Position) -> Result<WritePosition, CommandError> {
         if let (Some(index), Some(term)) = (position.log_index, position.term)
             && let Some(leader) = position.leader_name.as_deref().and_then(ordinal_of)
@@ -247,7 +247,7 @@ fn read_line(language: OutputLanguage, read: &str, expected: &str) -> String {
     }
 }
 
-/// The ordinal in the member's name, else its position among the sorted names.
+/// Returns the ordinal in the member's name, falling back to its index among the sorted names.
 pub fn ordinal_in(members: &[Member], id: u64) -> Option<u64> {
     let at = members.iter().position(|member| member.id == id)?;
     Some(ordinal_of(&members[at].name).unwrap_or(at as u64))

@@ -53,7 +53,7 @@ const OUTAGE_REPORT_DELAY: Duration = Duration::from_secs(3);
 /// Fraction of a write's timeout that is reserved for the response, so that a rejected write is not retried when its
 /// outcome could no longer arrive.
 const ANSWER_SHARE: u32 = 4;
-/// Responses may be larger than gRPC's default of 4 MiB: a range has no limit.
+/// Maximum response size. It exceeds gRPC's default of 4 MiB, because range responses are unbounded.
 pub const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The retry policy for a call without a response.
@@ -85,12 +85,12 @@ pub struct Cluster {
     reports_outages: bool,
     /// The member that responded last, and the connection to it.
     last: Mutex<(usize, Option<Channel>)>,
-    /// The user, if there is one.
+    /// The credentials, if any.
     login: Option<Arc<Login>>,
 }
 
 impl Cluster {
-    /// A client for the cluster in the flags. It does not connect yet.
+    /// Creates a client from the command-line flags. It connects lazily.
     pub fn new(global: &GlobalOptions) -> Result<Self, CommandError> {
         Ok(Self {
             addresses: global.addresses()?,
@@ -114,7 +114,7 @@ impl Cluster {
         self.login.clone()
     }
 
-    /// Another client for the same cluster and user, not connected yet.
+    /// Creates a new, unconnected client for the same cluster and user.
     #[must_use]
     pub fn again(&self) -> Self {
         Self {
@@ -135,13 +135,13 @@ impl Cluster {
         self
     }
 
-    /// Makes a call that keeps retrying report the outage once on standard error.
+    /// Enables a one-time outage message on standard error while a call keeps retrying.
     pub(crate) fn reporting_outages(mut self) -> Self {
         self.reports_outages = true;
         self
     }
 
-    /// Another client for the same cluster and user at these addresses. There must be at least one.
+    /// Creates a client with the same credentials for the given addresses, which must not be empty.
     #[must_use]
     pub fn at(&self, addresses: Vec<Address>) -> Self {
         assert!(!addresses.is_empty(), "a cluster has an address");
@@ -151,7 +151,7 @@ impl Cluster {
         }
     }
 
-    /// The addresses as given.
+    /// Returns the configured addresses.
     pub fn addresses(&self) -> &[Address] {
         &self.addresses
     }
@@ -175,7 +175,7 @@ impl Cluster {
         self.serve(repeat, TimeoutPolicy::Timeout, call).await
     }
 
-    /// Calls a method with one message: `cluster.ask(Repeat::Freely, message, KvClient::range)`.
+    /// Calls a unary method: `cluster.ask(RetryPolicy::Freely, message, KvClient::range)`.
     pub async fn ask<M, C, R>(
         &self,
         repeat: RetryPolicy,
@@ -280,7 +280,7 @@ impl Cluster {
         }
     }
 
-    /// One call to one member, after a login if there is a user without a token.
+    /// Makes one attempt on one member, logging in first if there are credentials but no token.
     async fn attempt<R, F, Done>(
         &self,
         member: usize,
@@ -333,12 +333,12 @@ impl Cluster {
         }
     }
 
-    /// Makes the next call log in again; returns false when there is no user.
+    /// Invalidates the token so that the next call logs in again. Returns false if there are no credentials.
     pub fn forget_token(&self) -> bool {
         self.login.as_deref().map(Login::forget).is_some()
     }
 
-    /// Handles an error in the middle of a stream: returns the command's error, or none when another member may continue.
+    /// Handles a mid-stream error. Returns the error if it is fatal, or `None` if the stream can be resumed.
     pub fn end_of_stream(&self, status: &Status) -> Option<CommandError> {
         match classify(status) {
             ErrorClass::TokenOutdated if self.forget_token() => None,
@@ -375,7 +375,7 @@ impl Cluster {
         connect(&self.addresses[member], left.min(CONNECT_MAX)).await
     }
 
-    /// The addresses, for an error message.
+    /// Formats the addresses for an error message.
     pub fn names(&self) -> String {
         let names: Vec<&str> = self
             .addresses
@@ -416,7 +416,7 @@ services!(
     WatchClient
 );
 
-/// The result of an attempt without a response.
+/// The action to take after a failed attempt.
 enum Attempt {
     /// Try another member.
     Next(String),
@@ -426,7 +426,7 @@ enum Attempt {
     Over(CommandError),
 }
 
-/// Connects to one member within `limit`; the error text has the reason.
+/// Connects to one member within `limit`. The error describes the cause.
 pub async fn connect(address: &Address, limit: Duration) -> Result<Channel, String> {
     let tls_socket = address.socket_path().filter(|_| address.is_tls);
     // tonic does not know `unixs://`.
@@ -483,8 +483,8 @@ async fn wrong_transport(address: &Address, status: &Status, repeat: RetryPolicy
     })
 }
 
-/// A request that a member without a leader rejects at once, so that the client tries another one; it also requests the log
-/// position of a write.
+/// Builds a request that requires a leader, so that a leaderless member rejects it immediately and the client fails
+/// over. It also requests the log position of a write.
 pub fn request<T>(message: T) -> Request<T> {
     let mut request = patient_request(message);
     request
@@ -503,7 +503,7 @@ pub fn patient_request<T>(message: T) -> Request<T> {
     request
 }
 
-/// The innermost cause: "connection refused" instead of "transport error".
+/// Returns the root cause, such as "connection refused" instead of "transport error".
 fn innermost(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(next) = cause.source() {

@@ -1,7 +1,7 @@
 //! Rewrites a command line from the forms that etcdctl accepts into those that clap accepts.
 //!
-//! etcdctl takes a command's flags before the command, `--switch=true` and `--switch=false`, and abbreviated commands. This module
-//! never changes a value or an operand, and leaves what it does not understand for clap to report.
+//! etcdctl takes a command's flags before the command, `--switch=true` and `--switch=false`, and abbreviated commands.
+//! This module never changes a value or an operand, and leaves unrecognized arguments for clap to report.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -11,24 +11,24 @@ use clap::{Arg, ArgAction, Command};
 pub use crate::dialect::Dialect;
 use crate::parse;
 
-/// Flags that etcdctl lacks. After the command of `lock` they belong to that command.
+/// Flags that etcdctl lacks. If they follow the child command of `lock`, they are passed to that command.
 const ALMADIA_FLAGS: [&str; 4] = ["-o", "--output", "--timeout", "--wait"];
 
-/// Commands that etcdctl lacks and that would make its `t` for `txn` and `u` for `user` ambiguous, or hide the workload in
-/// `bench kube`.
+/// Almadia-only commands that cannot be abbreviated, because they would conflict with etcdctl's `t` for `txn` and `u`
+/// for `user`, or with the workload in `bench kube`.
 const UNABBREVIATED: [&str; 3] = ["top", "undo", "kubernetes"];
 
-/// A command line in clap's form.
+/// A command line normalized for clap.
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Normalized {
     /// The name of the top-level command.
     pub command: String,
-    /// The words after the program's name.
+    /// The arguments after the program name.
     pub words: Vec<OsString>,
 }
 
-/// Makes `program` accept repeated flags, and in etcd's dialect values that begin with a dash.
+/// Configures `program` to accept repeated flags and, in etcd's dialect, values that start with a dash.
 pub fn lenient(program: Command, dialect: Dialect) -> Command {
     let program = program.args_override_self(true);
     match dialect {
@@ -50,7 +50,7 @@ fn with_any_values(command: Command) -> Command {
     command.mut_subcommands(with_any_values)
 }
 
-/// Rewrites the words after the program's name. Returns `None` unless they name exactly one command of `program`.
+/// Normalizes the arguments after the program name. Returns `None` unless they match exactly one command.
 pub fn normalize(program: &Command, words: &[OsString], dialect: Dialect) -> Option<Normalized> {
     // Whether a flag takes the next word depends on the command, so each command reads the line by its own flags.
     let paths = paths(program);
@@ -67,7 +67,7 @@ pub fn normalize(program: &Command, words: &[OsString], dialect: Dialect) -> Opt
     })
 }
 
-/// Every path from `command` to a command without subcommands.
+/// Returns every path from `command` to a leaf subcommand.
 fn paths(command: &Command) -> Vec<Vec<&Command>> {
     if !command.has_subcommands() {
         return vec![vec![command]];
@@ -76,13 +76,13 @@ fn paths(command: &Command) -> Vec<Vec<&Command>> {
     below.map(|path| [vec![command], path].concat()).collect()
 }
 
-/// The command line as one command reads it.
+/// The command line as parsed for one candidate subcommand.
 struct CommandLineView<'a> {
     /// The chain of commands from the program to the subcommand.
     path: &'a [&'a Command],
     /// For each command of the path, the items that follow its name.
     items: Vec<Vec<Item<'a>>>,
-    /// The words that are not searched for flags.
+    /// The trailing arguments, which are not scanned for flags.
     rest: &'a [OsString],
     /// Whether `--` precedes `rest` in the result.
     has_separator: bool,
@@ -118,7 +118,7 @@ impl<'a> CommandLineView<'a> {
         Some(reading)
     }
 
-    /// Reads the words after the command's name.
+    /// Parses the arguments after the command name.
     fn read_arguments(&mut self, dialect: Dialect) -> Option<()> {
         let depth = self.path.len() - 1;
         // The operands before those of another program: the name of a lock.
@@ -158,7 +158,7 @@ impl<'a> CommandLineView<'a> {
         Some(())
     }
 
-    /// Moves the flag at the front of `rest`, with its value, behind the command at `depth`. `None` if the value is missing.
+    /// Moves the first flag in `rest` and its value after the command at `depth`. `None` means a missing value.
     fn take_flag(&mut self, flag: &'a Arg, depth: usize) -> Option<()> {
         let (name, value) = split_flag(&self.rest[0])?;
         let count = if value.is_none() && needs_value(flag) {
@@ -202,7 +202,7 @@ fn needs_value(flag: &Arg) -> bool {
     flag.get_action().takes_values() && flag.get_num_args().is_none_or(|count| count.min_values() > 0)
 }
 
-/// Splits `--name=value` and `-nvalue` after the name.
+/// Splits `--name=value` or `-nvalue` into name and value.
 fn split_flag(word: &OsStr) -> Option<(&str, Option<&OsStr>)> {
     let bytes = word.as_bytes();
     let len = match bytes {
@@ -217,7 +217,7 @@ fn split_flag(word: &OsStr) -> Option<(&str, Option<&OsStr>)> {
     ))
 }
 
-/// The flag that a word names, and the depth of the command that declares it.
+/// Looks up a flag, and returns it with the depth of the command that declares it.
 fn find_flag<'a>(path: &[&'a Command], word: &OsStr) -> Option<(usize, &'a Arg)> {
     let (name, _) = split_flag(word)?;
     let is_named = |flag: &&Arg| match name.strip_prefix("--") {
@@ -231,7 +231,7 @@ fn find_flag<'a>(path: &[&'a Command], word: &OsStr) -> Option<(usize, &'a Arg)>
     path.iter().enumerate().find_map(declared)
 }
 
-/// The subcommand with this name. In etcd's dialect a unique beginning is enough.
+/// Finds a subcommand by name. etcd's dialect also accepts a unique prefix.
 fn find_command<'a>(parent: &'a Command, name: &str, dialect: Dialect) -> Option<&'a Command> {
     let exact = parent.find_subcommand(name);
     if exact.is_some() || dialect == Dialect::Almadia || name.is_empty() {

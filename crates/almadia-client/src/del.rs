@@ -38,7 +38,7 @@ pub struct DelArguments {
 }
 
 impl DelArguments {
-    /// Builds the request; deleting everything needs a flag.
+    /// Builds the request. Deleting all keys requires an explicit flag.
     pub fn to_request(&self) -> Result<DeleteRangeRequest, CommandError> {
         let names_nothing = self.keys.key.is_none() && !self.keys.prefix && !self.keys.from_key;
         let keys = if self.all && names_nothing {
@@ -85,7 +85,7 @@ fn render(answer: &DeleteRangeResponse, position: &Position) -> Report {
     Report::new(format!("{}\n{}", answer.deleted, lines(answer)), json)
 }
 
-/// The deleted pairs, one line each.
+/// Formats the deleted key-value pairs, one per line.
 pub fn lines(answer: &DeleteRangeResponse) -> String {
     answer.prev_kvs.iter().map(|pair| pair_line(pair, true)).collect()
 }

@@ -1,19 +1,19 @@
-//! Determines from the name of the binary whether the rules of `almadia` or etcd apply.
+//! Selects Almadia's or etcd's command-line conventions based on the binary name.
 
 use std::path::Path;
 
-/// The program whose rules apply where the two disagree.
+/// The command-line conventions to follow where Almadia and etcd differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Dialect {
-    /// The rules of `almadia`.
+    /// The conventions of `almadia`.
     Almadia,
-    /// The rules of `etcdctl` and `etcdutl`.
+    /// The conventions of `etcdctl` and `etcdutl`.
     Etcd,
 }
 
 impl Dialect {
-    /// The dialect of the name under which this program was started.
+    /// Determines the dialect from the name under which the binary was invoked.
     pub fn of_program() -> Self {
         if is_called_etcdctl() || is_called_etcdutl() {
             Self::Etcd
@@ -23,17 +23,17 @@ impl Dialect {
     }
 }
 
-/// Whether this program was started as `etcdctl`, for example by a link.
+/// Whether the binary was invoked as `etcdctl`, for example through a symlink.
 pub fn is_called_etcdctl() -> bool {
     is_called("etcdctl")
 }
 
-/// Whether this program was started as `etcdutl`, for example by a link.
+/// Whether the binary was invoked as `etcdutl`, for example through a symlink.
 pub fn is_called_etcdutl() -> bool {
     is_called("etcdutl")
 }
 
-/// Whether this program was started under this name.
+/// Whether the binary was invoked under the given name.
 fn is_called(name: &str) -> bool {
     let program = std::env::args_os().next();
     program.is_some_and(|program| Path::new(&program).file_name() == Some(name.as_ref()))

@@ -111,7 +111,7 @@ async fn lead(
     std::future::pending().await
 }
 
-/// The stored key, which etcdctl prints for a lock and a leader.
+/// Fetches the lock or leader key from the store, because etcdctl prints it.
 pub async fn key_itself(pair: &KeyValue, cluster: &Cluster) -> Result<RangeResponse, CommandError> {
     let message = RangeRequest {
         key: pair.key.clone(),
@@ -136,11 +136,11 @@ async fn resign(cluster: &Cluster, lease: i64, leading: Option<LeaderKey>) -> Re
     }
 }
 
-/// A watched election.
+/// Observes an election and prints each new leader.
 struct ElectionObserver {
     name: String,
     output: Output,
-    /// Key and revision of the last printed leader: it arrives again when another member continues the stream.
+    /// Key and revision of the last printed leader, used to skip the duplicate when the stream resumes after failover.
     last: Option<(bytes::Bytes, i64)>,
 }
 

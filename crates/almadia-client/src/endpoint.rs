@@ -1,4 +1,4 @@
-//! Offers `status`, `health` and `hashkv` under etcdctl's names: `almadia endpoint`.
+//! Provides `status`, `health` and `hashkv` under etcdctl's names: `almadia endpoint`.
 
 use super::cluster::Cluster;
 use super::error::CommandError;

@@ -8,13 +8,13 @@ use std::fmt::Display;
 pub const EXIT_OK: u8 = 0;
 /// Exit code: the cluster rejected the request, or a check failed.
 pub const EXIT_FAILED: u8 = 1;
-/// Exit code: the command line is wrong (clap uses the same).
+/// Exit code: invalid command line. This matches clap's exit code.
 pub const EXIT_USAGE: u8 = 2;
 /// Exit code: no member is reachable, or none has a leader; nothing was changed.
 pub const EXIT_UNREACHABLE: u8 = 3;
 /// Exit code: `get` of one key that does not exist.
 pub const EXIT_NOT_FOUND: u8 = 4;
-/// etcdctl's exit code for a wrong command line.
+/// etcdctl's exit code for an invalid command line.
 pub const ETCDCTL_BAD_ARGUMENTS: u8 = 128;
 /// Exit code: a write was sent and its outcome is unknown.
 pub const EXIT_UNKNOWN: u8 = 5;
@@ -22,7 +22,7 @@ pub const EXIT_UNKNOWN: u8 = 5;
 /// Why a command failed. The text is printed on standard error.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// The command line or the input is wrong; nothing was sent.
+    /// The command line or the input is invalid; nothing was sent.
     #[error("{0}")]
     Usage(String),
     /// The cluster rejected the request.
@@ -33,7 +33,7 @@ pub enum CommandError {
         /// The server's message.
         message: String,
     },
-    /// No address responded.
+    /// No endpoint responded.
     #[error(
         "cannot reach the cluster at {endpoints}: {reason}; check that it is running and that --endpoints is \
          correct"
@@ -44,7 +44,7 @@ pub enum CommandError {
         /// The last error.
         reason: String,
     },
-    /// Members responded, but none could serve.
+    /// Members responded, but none could serve the request.
     #[error(
         "the cluster at {endpoints} is unavailable: {reason}; nothing was changed; run 'almadia status' to \
          inspect it"
@@ -64,10 +64,10 @@ pub enum CommandError {
         /// The failure that prevented a response.
         reason: String,
     },
-    /// Something else went wrong.
+    /// Any other failure.
     #[error("{0}")]
     Failed(String),
-    /// `get` of one key that does not exist.
+    /// The key requested by a single-key `get` does not exist.
     #[error("{0}")]
     NotFound(String),
 }
@@ -122,7 +122,7 @@ impl CommandError {
         Self::Failed(text.to_string())
     }
 
-    /// The cause without the advice, which is about one request and may be wrong for a command that sends several.
+    /// Returns the cause without the advice, which assumes a single request and may mislead for multi-request commands.
     pub(crate) fn into_cause(self) -> String {
         match self {
             Self::Unreachable { reason, .. } | Self::NotServed { reason, .. } | Self::Unknown { reason } => {
@@ -138,7 +138,7 @@ impl CommandError {
         matches!(self, Self::Refused { code, .. } if *code == with)
     }
 
-    /// etcdctl's message and exit code, for scripts that search for them.
+    /// Returns etcdctl's message and exit code, for scripts that match on them.
     pub fn as_etcdctl(&self) -> (String, u8) {
         let words = match self {
             Self::Refused { code, message } if *code == tonic::Code::Unknown => message.clone(),

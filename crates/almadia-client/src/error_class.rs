@@ -20,8 +20,8 @@ const NOT_NOW: [&str; 7] = [
     "the rest of the request did not come in time (--client-body-timeout)",
 ];
 
-/// Texts that mean an unknown outcome, where etcd has no code for it (Lock, Election, Hash, Defragment, Snapshot all return
-/// "Unknown"), and where the error did not come from a member.
+/// Error messages that indicate an unknown outcome. They cover RPCs for which etcd has no specific status code (Lock,
+/// Election, Hash, Defragment and Snapshot all return "Unknown"), and errors that did not come from a member.
 const UNDECIDED: [&str; 8] = [
     "request timed out",
     "server stopped",
@@ -37,7 +37,7 @@ const UNDECIDED: [&str; 8] = [
 /// text is available.
 const NOT_BEGUN: &str = "connection error received: not a result of an error";
 
-/// The meaning of a member's error for the call.
+/// The class of a member's error, which determines whether the call can be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorClass {
     /// The token is no longer valid. The call was not executed.
@@ -110,7 +110,7 @@ fn was_never_begun(status: &Status) -> bool {
     false
 }
 
-/// Whether a member rejected the call as every member would.
+/// Returns true for a definitive rejection, which every member would return.
 pub fn is_refusal(status: &Status) -> bool {
     matches!(classify(status), ErrorClass::Refused | ErrorClass::TokenOutdated)
 }
@@ -186,7 +186,7 @@ mod tests {
         }
     }
 
-    /// Calls a member that answers the first call with this frame and closes the connection; then calls again, when the port is
+    /// Makes two calls: one to a server that replies with the given frame and disconnects, and one after its port is
     /// closed.
     async fn call_twice(frame: [u8; 17]) -> [ErrorClass; 2] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -215,8 +215,7 @@ mod tests {
         [first, second].map(|status| classify(&status))
     }
 
-    /// This covers calls without a connection, and calls that a stopping member had not started, but not those that it
-    /// had.
+    /// Covers connection failures and calls that a stopping member had not started. Started calls are excluded.
     #[tokio::test]
     async fn unstarted_call_is_classified_as_not_executed() {
         let goes_away = |last_call: u8| [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last_call, 0, 0, 0, 0];

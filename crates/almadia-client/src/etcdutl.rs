@@ -1,4 +1,4 @@
-//! Offers the commands of `etcdutl`, which work on files instead of a running cluster.
+//! Provides the commands of `etcdutl`, which work on files instead of a running cluster.
 
 use std::path::{Path, PathBuf};
 

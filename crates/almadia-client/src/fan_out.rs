@@ -27,12 +27,12 @@ pub struct FanOutArguments {
     pub cluster: bool,
 }
 
-/// The response of one address.
+/// The response from one endpoint.
 #[derive(Debug)]
 pub struct EndpointResponse<T> {
     /// The member's address.
     pub address: Address,
-    /// The response, or the reason why there is none.
+    /// The response, or an error message.
     pub answer: Result<T, String>,
     /// The code of the error, if the member was reached and rejected the request.
     pub refusal: Option<Code>,
@@ -51,7 +51,7 @@ pub async fn addresses(arguments: &FanOutArguments, cluster: &Cluster) -> Result
     ))
 }
 
-/// Sends the request to all addresses at once; the responses are in the order of the addresses.
+/// Sends the request to all addresses concurrently, and returns the responses in the same order.
 pub async fn ask<T, F, Done>(
     addresses: Vec<Address>,
     timeout: Duration,
@@ -123,7 +123,7 @@ where
 }
 
 impl<T> EndpointResponse<T> {
-    /// The response with the endpoint as the user wrote it, as etcdctl prints both.
+    /// Returns the endpoint as the user specified it and its response, for etcdctl's output formats.
     pub fn shown(&self) -> Option<(String, T)>
     where
         T: Clone,
@@ -132,7 +132,7 @@ impl<T> EndpointResponse<T> {
         Some((self.address.given.clone(), answer.clone()))
     }
 
-    /// etcdctl's last line after this endpoint failed.
+    /// Returns the final error line that etcdctl prints if this endpoint failed.
     pub(crate) fn error_as_etcdctl(&self) -> Option<String> {
         let message = self.answer.as_ref().err()?.clone();
         let error = match self.refusal {
@@ -152,7 +152,7 @@ impl<T> EndpointResponse<T> {
     }
 }
 
-/// As [`somebody`], but not under the name `etcdctl`, whose report has a line for each endpoint even when none responded.
+/// Like [`somebody`], but never fails when invoked as `etcdctl`, which reports each endpoint even if none responded.
 pub(crate) fn somebody_unless_etcdctl<T>(asked: &[EndpointResponse<T>]) -> Result<(), CommandError> {
     if is_called_etcdctl() {
         Ok(())

@@ -135,7 +135,7 @@ pub async fn run(command: &FaultCommand, cluster: &Cluster) -> Result<Report, Co
     Ok(render(&chosen, &asked, &all))
 }
 
-/// Sends the request to these members at once.
+/// Sends the request to the given members concurrently.
 pub async fn ask(
     addresses: Vec<Address>,
     exercise: FaultInjection,

@@ -1,6 +1,6 @@
-//! Follows a stream of the cluster across members until Ctrl-C.
+//! Reads a server stream until Ctrl-C, failing over between members.
 //!
-//! It does not know the content: a [`ResumableStream`] opens its stream at the right position and handles the messages.
+//! A [`ResumableStream`] implementation opens the stream at the right position and handles its messages.
 
 use std::time::Duration;
 
@@ -32,9 +32,9 @@ pub enum NextStep {
     End,
 }
 
-/// A stream to follow.
+/// A server stream that can be resumed after a failure.
 pub trait ResumableStream {
-    /// The message of the stream.
+    /// The stream's message type.
     type Message;
 
     /// Opens the stream, or resumes it where it stopped.
@@ -47,8 +47,8 @@ pub trait ResumableStream {
     fn take(&mut self, message: Self::Message, cluster: &Cluster) -> Result<NextStep, CommandError>;
 }
 
-/// Follows the stream until it ends, Ctrl-C (both succeed) or a cluster error. The stream must first open within the
-/// command timeout. Later attempts retry indefinitely, and report an outage on standard error.
+/// Follows the stream until it ends or fails. Ctrl-C counts as success. The stream must first open within the command
+/// timeout. Later attempts retry indefinitely, and report an outage on standard error.
 pub async fn follow<F: ResumableStream>(followed: &mut F, cluster: &Cluster) -> Result<(), CommandError> {
     let mut interrupt = Interrupt::new()?;
     tokio::select! {
@@ -94,7 +94,7 @@ enum Read {
     Again,
     /// The stream must be reopened, possibly on another member.
     Broken {
-        /// The number of messages with content.
+        /// Number of data messages received.
         messages: usize,
         /// The reason why the stream ended.
         reason: String,

@@ -1,7 +1,7 @@
-//! Runs a command's futures on the process's first thread, one at a time.
+//! Runs a command's futures on the main thread, one at a time.
 //!
-//! Futures are boxed. A generic function is compiled again for each type of future, and tokio has one waiting loop in every kind of
-//! runtime: without boxes the commands were compiled three times, which added a megabyte to the program.
+//! Futures are boxed to limit monomorphization. tokio has a separate polling loop for each runtime flavor, so without
+//! boxing the commands were compiled three times, which added a megabyte to the binary.
 
 use std::pin::Pin;
 
@@ -36,7 +36,7 @@ impl Foreground {
             .map_err(|error| CommandError::failed(format!("cannot start the async runtime: {error}")))
     }
 
-    /// Waits for a future.
+    /// Runs a future to completion.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         let boxed: Pin<Box<dyn Future<Output = T> + '_>> = Box::pin(future);
         self.0.block_on(boxed)

@@ -62,7 +62,7 @@ fn render(answer: &RangeResponse, arguments: &GetArguments, is_single: bool) -> 
     Report::new(text, json(answer, with_value))
 }
 
-/// One line for each pair.
+/// Formats the key-value pairs, one per line.
 pub fn lines(answer: &RangeResponse, with_value: bool) -> String {
     answer
         .kvs

@@ -151,7 +151,7 @@ impl GetArguments {
     }
 }
 
-/// Sends the read.
+/// Sends the range request.
 pub async fn range(message: &RangeRequest, cluster: &Cluster) -> Result<RangeResponse, CommandError> {
     let call = |channel| async move { KvClient::on(channel).range(ask(message)).await };
     Ok(cluster.call(RetryPolicy::Freely, call).await?.into_inner())

@@ -1,7 +1,7 @@
-//! Prints keys while they arrive, in little memory: `almadia get --stream`.
+//! Prints keys as they arrive, using little memory: `almadia get --stream`.
 //!
-//! It uses RangeStream (etcd 3.7, Almadia); without it, it reads page by page at one revision. It never prints a key twice: when a
-//! stream breaks, the output is incomplete and the command reports that.
+//! The command uses RangeStream (etcd 3.7, Almadia), or falls back to paginated reads at a fixed revision. It never
+//! prints a key twice: if a stream fails, it reports that the output is incomplete.
 
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{RangeRequest, RangeResponse};
@@ -95,7 +95,7 @@ fn broken(printer: &Printer, why: &str) -> CommandError {
     ))
 }
 
-/// Reads page by page, all at the revision of the first page. An order other than by key needs all keys at once.
+/// Paginates at the revision of the first page. Sorting by anything other than key requires a single request.
 async fn pages(
     mut message: RangeRequest,
     printer: &mut Printer,
@@ -129,7 +129,7 @@ async fn pages(
     }
 }
 
-/// The first key after this one.
+/// Returns the smallest key greater than the given one.
 fn after(key: &[u8]) -> Bytes {
     let mut next = key.to_vec();
     next.push(0);

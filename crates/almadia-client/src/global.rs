@@ -72,12 +72,12 @@ impl GlobalOptions {
         }
     }
 
-    /// The addresses, with the TLS settings for those that use it.
+    /// Parses the endpoints, attaching the TLS settings where applicable.
     pub fn addresses(&self) -> Result<Vec<Address>, CommandError> {
         addresses(&self.endpoints, &Security::new(&self.tls))
     }
 
-    /// The output format; etcdctl's if requested.
+    /// Returns the output format, which is one of etcdctl's if requested.
     pub fn print_as(&self) -> Result<Output, CommandError> {
         Ok(match self.etcdctl.form()? {
             Some(form) if self.output == Output::Text => Output::Etcdctl(form),
@@ -98,7 +98,7 @@ pub enum Output {
     Etcdctl(EtcdctlFormat),
 }
 
-/// Reads a positive duration: `250ms`, `5s`, `1m30s`; a bare number is seconds.
+/// Parses a positive duration such as `250ms`, `5s` or `1m30s`. A number without a unit means seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let wrong = "expected a duration such as 250ms, 5s or 1m30s";
     let time = match text.trim().parse::<f64>() {
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_with_and_without_scheme() {
+    fn parses_addresses_with_and_without_scheme() {
         let good = addresses(
             &[
                 "127.0.0.1:2379".into(),

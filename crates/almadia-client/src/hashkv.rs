@@ -60,7 +60,7 @@ pub async fn run(
     Ok(report)
 }
 
-/// The last revision in a hash; members before 3.6 do not return it.
+/// Returns the last revision that a hash covers. It is inferred for members before 3.6, which do not report it.
 fn reaches(answer: &HashKvResponse, asked_for: i64) -> i64 {
     let current = answer.header.as_ref().map_or(0, |header| header.revision);
     [answer.hash_revision, asked_for, current]

@@ -1,6 +1,6 @@
-//! Checks whether each member can serve: `almadia health`.
+//! Checks whether each member can serve requests: `almadia health`.
 //!
-//! It sends each member a linearizable read, as etcdctl does, which needs a majority. It writes nothing.
+//! Like etcdctl, the command sends each member a linearizable read, which requires a quorum. It writes nothing.
 
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{AlarmMember, RangeRequest, RangeResponse};
@@ -42,7 +42,7 @@ pub async fn run(arguments: &HealthArguments, cluster: &Cluster) -> Result<Repor
     run_as(arguments, Output::Text, cluster).await
 }
 
-/// Runs the command for this output form: etcdctl's simple form has the unhealthy endpoints on standard error.
+/// Runs the command with an output format. etcdctl's simple format prints unhealthy endpoints to standard error.
 pub async fn run_as(
     arguments: &HealthArguments,
     output: Output,
@@ -82,7 +82,7 @@ async fn read_key(connection: Connection) -> Result<Response<RangeResponse>, Sta
     }
 }
 
-/// Fetches the alarms from a healthy member. In etcdctl's report, a failure marks those members as unhealthy.
+/// Fetches the alarms from a healthy member. When invoked as `etcdctl`, a failure marks all members as unhealthy.
 async fn alarms(
     asked: &mut [EndpointResponse<RangeResponse>],
     cluster: &Cluster,
@@ -103,7 +103,7 @@ async fn alarms(
     }
 }
 
-/// As in etcdctl: with an alarm no member is healthy.
+/// Returns each endpoint's health. As in etcdctl, any active alarm makes all members unhealthy.
 fn healths(asked: &[EndpointResponse<RangeResponse>], alarms: &[AlarmMember]) -> Vec<Health> {
     let raised: String = alarms
         .iter()

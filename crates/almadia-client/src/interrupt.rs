@@ -44,7 +44,7 @@ impl Interrupt {
         })
     }
 
-    /// Waits for the next signal. The future may be dropped and created again without missing one.
+    /// Waits for the next signal. This method is cancel safe.
     pub async fn wait(&mut self) -> ReceivedSignal {
         tokio::select! {
             _ = self.interrupt.recv() => ReceivedSignal::Interrupt,

@@ -9,7 +9,7 @@ use super::dialect::is_called_etcdctl;
 use super::error::CommandError;
 use super::text::escaped;
 
-/// The end of an open range.
+/// The range end that denotes an unbounded range.
 const NO_END: &[u8] = b"\0";
 
 /// Keys on a command line.
@@ -38,13 +38,13 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// Whether it includes every possible key.
+    /// Returns true if the range covers the entire keyspace.
     pub fn is_everything(&self) -> bool {
         self.end == NO_END && self.key == NO_END
     }
 }
 
-/// All keys with this prefix.
+/// Returns the range of all keys with the given prefix.
 pub fn prefix_range(prefix: &[u8]) -> KeyRange {
     if prefix.is_empty() {
         return KeyRange {

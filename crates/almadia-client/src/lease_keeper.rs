@@ -1,7 +1,7 @@
-//! Keeps a lease alive: for `lease keep-alive`, `lock` and `elect`.
+//! Keeps a lease alive for `lease keep-alive`, `lock` and `elect`.
 //!
-//! It counts time with this process's clock, from the moment a renewal was sent, so that the client gives up a lease before the
-//! cluster ends it. It never prints.
+//! The TTL is measured on the local clock from the time a renewal was sent, so that the client considers a lease lost
+//! before the cluster expires it. This module never prints.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const RENEWALS_PER_LIFETIME: u32 = 3;
 /// Backoff after a keep-alive stream fails.
 const BACK_OFF: Duration = Duration::from_millis(100);
 
-/// A stream of renewals.
+/// An open keep-alive stream.
 struct Renewals {
     asking: mpsc::Sender<LeaseKeepAliveRequest>,
     answers: Streaming<LeaseKeepAliveResponse>,

@@ -1,7 +1,7 @@
-//! Implements the client commands: arguments, a request, a printed response, an exit code.
+//! Implements the client commands: parsing arguments, sending requests and printing responses.
 //!
-//! `cluster` talks to the members, `output` prints, and `parse` parses the values that people type.
-//! No command starts a member.
+//! `cluster` communicates with members, `output` prints results, and `parse` parses user input. No command starts a
+//! member.
 
 mod address;
 pub mod alarm;

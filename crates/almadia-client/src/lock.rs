@@ -2,8 +2,8 @@
 //!
 //! Only one command at a time runs under the same lock in the whole cluster.
 //!
-//! The lock has a lease of this process: if the process dies, the lock becomes free when the lease expires. However the command
-//! ends, the lock is released.
+//! The lock is attached to this process's lease, so if the process dies, it is released when the lease expires. It is
+//! also released when the command exits for any reason.
 
 use almadia_proto::etcdserverpb::ResponseHeader;
 use almadia_proto::mvccpb::KeyValue;
@@ -49,7 +49,6 @@ pub struct LockArguments {
     pub wait: Option<std::time::Duration>,
 }
 
-/// A lock that is held.
 struct HeldLock {
     key: Bytes,
     header: Option<ResponseHeader>,

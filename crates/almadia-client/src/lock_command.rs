@@ -1,6 +1,6 @@
 //! Runs a command while a lock is held.
 //!
-//! It never leaves the command running: it sends a signal and waits for the end.
+//! The child process is never left running: this module signals it and waits for it to exit.
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
@@ -15,7 +15,7 @@ use super::error::CommandError;
 #[doc(hidden)]
 pub use self::RunningCommand as Running;
 
-/// Shells add this to the number of the signal that ended a command.
+/// The offset that shells add to the signal number to form the exit code of a killed command.
 const EXIT_SIGNAL: i32 = 128;
 
 /// A running command.

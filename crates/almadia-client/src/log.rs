@@ -82,7 +82,7 @@ pub async fn run(arguments: &LogArguments, cluster: &Cluster) -> Result<Report, 
     Ok(render(&answer))
 }
 
-/// A part of the log of the first member that responds.
+/// Fetches a range of log entries from the first member that responds.
 pub async fn ask(cluster: &Cluster, message: LogRequest) -> Result<LogResponse, CommandError> {
     let call = |channel| async move { AdminClient::on(channel).log(message).await };
     match cluster.call(RetryPolicy::Freely, call).await {
@@ -94,7 +94,7 @@ pub async fn ask(cluster: &Cluster, message: LogRequest) -> Result<LogResponse, 
     }
 }
 
-/// The logs of all these members from `from` on, at most `limit` entries of each.
+/// Fetches up to `limit` log entries from each member, starting at `from`.
 pub async fn ask_all(addresses: Vec<Address>, from: u64, limit: u64, cluster: &Cluster) -> Vec<MemberLog> {
     let timeout = cluster.timeout();
     let mut asked = JoinSet::new();
@@ -112,7 +112,7 @@ pub async fn ask_all(addresses: Vec<Address>, from: u64, limit: u64, cluster: &C
     logs.into_iter().map(|(_, log)| log).collect()
 }
 
-/// A member's log from `from` up to its commit index at the start, part by part.
+/// Fetches a member's log in batches, from `from` up to the commit index that it initially reports.
 async fn whole_log(
     address: &Address,
     from: u64,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 #[doc(hidden)]
 pub use self::EntrySummary as Place;
 
-/// The compared values of an entry.
+/// The fields of a log entry that are compared between members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntrySummary {
     /// Log index.

@@ -1,7 +1,7 @@
 //! Logs a user in and adds the token to each request.
 //!
-//! It logs in before the first call, and again when a token is no longer valid. It keeps passwords only in memory, and never prints
-//! one.
+//! Login happens before the first call, and again when the token becomes invalid. Passwords are kept only in memory and
+//! are never printed.
 
 use std::io::IsTerminal;
 use std::sync::Mutex;
@@ -61,7 +61,7 @@ pub type Connection = InterceptedService<Channel, ShowToken>;
 pub struct ShowToken(Option<MetadataValue<Ascii>>);
 
 impl ShowToken {
-    /// `None` if the token does not fit into a header.
+    /// Returns `None` if the token is not a valid header value.
     fn of(token: &str) -> Option<Self> {
         let mut token: MetadataValue<Ascii> = token.parse().ok()?;
         // Keeps the token out of logged headers.
@@ -79,9 +79,9 @@ impl Interceptor for ShowToken {
     }
 }
 
-/// Returns the user of a command, and may ask for a password.
+/// A callback that returns a command's credentials, and may prompt for a password.
 ///
-/// A command that took the function as a type parameter would be compiled in its caller's crate.
+/// It is boxed, because a command that was generic over it would be compiled in the caller's crate.
 pub type LoginSource<'a> = Box<dyn FnOnce() -> Result<Option<Login>, CommandError> + 'a>;
 
 /// Credentials that are used to log in on demand.
@@ -90,11 +90,11 @@ pub struct Login {
     password: String,
     /// A token that was given instead of a user and a password.
     given: Option<ShowToken>,
-    /// The token in use; `None`: the next call logs in.
+    /// The cached token. If `None`, the next call logs in.
     token: Mutex<Option<ShowToken>>,
 }
 
-/// Names a file with the password, such as a mounted Secret.
+/// The environment variable with the path of a password file, such as a mounted Secret.
 const PASSWORD_FILE: &str = "ALMADIA_PASSWORD_FILE";
 
 fn read_password(path: &std::path::Path) -> Result<String, CommandError> {
@@ -106,7 +106,7 @@ fn read_password(path: &std::path::Path) -> Result<String, CommandError> {
 }
 
 impl Login {
-    /// The user in the arguments; asks for the password on the terminal when none is given.
+    /// Builds credentials from the arguments, prompting on the terminal if no password is given.
     pub fn new(arguments: &LoginArguments) -> Result<Option<Self>, CommandError> {
         // Wrappers pass `--user= --password=` when their variables are unset.
         let password = arguments
@@ -171,7 +171,7 @@ impl Login {
         *self.token.lock().expect("no panic holds it") = None;
     }
 
-    /// The token of the last login, for a client with a transport of its own.
+    /// Returns the token from the last login, for clients that use their own transport.
     pub fn current_token(&self) -> Option<String> {
         let token = self.token.lock().expect("no panic holds it").clone()?;
         token.0?.to_str().ok().map(str::to_owned)
@@ -211,7 +211,7 @@ fn ask(user: &str) -> Result<String, CommandError> {
     })
 }
 
-/// The next line of standard input, which may go on with a value or a script; `None` at its end.
+/// Reads one line from standard input, leaving any subsequent value or script unread. Returns `None` at EOF.
 pub(crate) fn piped_line() -> Result<Option<String>, CommandError> {
     let mut line = String::new();
     let read = std::io::stdin().read_line(&mut line);
@@ -219,7 +219,7 @@ pub(crate) fn piped_line() -> Result<Option<String>, CommandError> {
     Ok((len > 0).then(|| line.trim_end_matches(['\n', '\r']).to_owned()))
 }
 
-/// The channel with the user's token; logs in first when there is none.
+/// Wraps the channel to send the auth token, logging in first if necessary.
 pub async fn connection(login: Option<&Login>, channel: &Channel) -> Result<Connection, Status> {
     let token = match login {
         Some(login) => login.token(channel).await?,
@@ -228,7 +228,7 @@ pub async fn connection(login: Option<&Login>, channel: &Channel) -> Result<Conn
     Ok(InterceptedService::new(channel.clone(), token))
 }
 
-/// Removes a user and password from an endpoint's URL: as with etcdctl they are not used, and no error may repeat them.
+/// Strips credentials from an endpoint URL. They are ignored, as in etcdctl, and must not appear in errors.
 pub fn without_user(endpoint: &str) -> String {
     let (scheme, rest) = endpoint.split_at(endpoint.find("://").map_or(0, |at| at + 3));
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -236,7 +236,7 @@ pub fn without_user(endpoint: &str) -> String {
     format!("{scheme}{host}{path}")
 }
 
-/// Whether a new login would help: the token has expired, users or roles have changed, or access control was switched on meanwhile.
+/// Whether a new login is needed: the token expired, users or roles changed, or authentication was just enabled.
 pub fn is_outdated(message: &str) -> bool {
     [
         "invalid auth token",

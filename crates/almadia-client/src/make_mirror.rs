@@ -1,7 +1,7 @@
-//! Copies keys to another cluster and keeps them equal there: `almadia make-mirror`.
+//! Copies keys to another cluster and keeps them in sync: `almadia make-mirror`.
 //!
-//! The other cluster gets the changes of each revision in one transaction, in order. Leases are not copied. No other client may
-//! write those keys there.
+//! Each revision is applied to the destination in one transaction, in order. Leases are not copied. No other client may
+//! write the mirrored keys on the destination.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -33,11 +33,11 @@ use super::watch;
 
 /// Keys per page when reading.
 const PAGE_KEYS: i64 = 1000;
-/// The size at which a new transaction begins: members accept 1.5 MiB.
+/// Size at which a transaction is split, to stay below the request limit of 1.5 MiB.
 const TRANSACTION_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of watch responses queued for the destination before the watch pauses.
 const WAITING_MAX: usize = 64;
-/// The interval of reports about copied changes.
+/// Interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The arguments of `almadia make-mirror`.
@@ -209,7 +209,7 @@ impl Copy {
         }
     }
 
-    /// Copies changes; those of one revision stay together.
+    /// Copies changes, keeping those of the same revision together.
     async fn take(&mut self, events: Vec<Event>) -> Result<(), CommandError> {
         let revision = |event: &Event| event.kv.as_ref().map(|pair| pair.mod_revision);
         for together in events.chunk_by(|a, b| revision(a) == revision(b)) {
@@ -244,7 +244,7 @@ impl Copy {
         })
     }
 
-    /// Writes in as few transactions as the members accept.
+    /// Writes the changes in as few transactions as the request limits allow.
     async fn write(&mut self, operations: Vec<Request>) -> Result<(), CommandError> {
         let mut next = Vec::new();
         let mut bytes = 0;

@@ -1,6 +1,6 @@
 //! Adds, updates, promotes and removes members: `almadia member`.
 //!
-//! Commands accept a member's name or ID. It starts and stops no member, but prints how to.
+//! Commands accept a member's name or ID. They never start or stop a member, but print instructions for doing so.
 
 use almadia_proto::etcdserverpb::cluster_client::ClusterClient;
 use almadia_proto::etcdserverpb::{
@@ -147,7 +147,7 @@ async fn add(arguments: &MemberAddArguments, cluster: &Cluster) -> Result<Report
     Ok(Report::new(text, json).answering(PrintableResponse::Members(answer)))
 }
 
-/// etcdctl's text, with the new member's environment.
+/// Returns etcdctl's `member add` output, including the new member's environment variables.
 fn added_words(
     arguments: &MemberAddArguments,
     member: &Member,

@@ -1,6 +1,6 @@
-//! Writes the shell command that starts a newly added member.
+//! Generates the shell command that starts a newly added member.
 //!
-//! Only the peer URLs are known: the new member listens there, and for clients on the same host. It starts nothing.
+//! Only the peer URLs are known, so the listen and client URLs are derived from them. The command is not executed.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
@@ -14,7 +14,7 @@ use super::members::is_started;
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 
-/// The command for the member with this name and these peer URLs, and whether it needs certificates that only the operator knows.
+/// Returns the start command for the new member, and whether the operator must add certificates to it.
 pub fn command(name: &str, new: &Member, members: &[Member]) -> (String, bool) {
     let peers: Vec<Url> = new
         .peer_ur_ls
@@ -85,7 +85,8 @@ fn client_urls(peers: &[Url], others: &[&Member], is_tls: bool) -> Vec<Url> {
         .collect()
 }
 
-/// The listen URLs for these URLs. A name may mean the loopback address on its own machine, where no other machine can connect.
+/// Derives listen URLs. Non-local host names become `0.0.0.0`, because on the host itself they may resolve to a
+/// loopback address, which other machines cannot reach.
 fn listened(urls: &[Url]) -> String {
     let listened: Vec<Url> = urls
         .iter()
@@ -122,7 +123,7 @@ fn place(host: &str) -> String {
     }
 }
 
-/// Quotes a word for a shell. Brackets are patterns in some shells.
+/// Quotes a word for a shell. Brackets are glob characters in some shells.
 fn shell_word(word: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:=,@%+".contains(letter);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -146,7 +147,7 @@ mod tests {
         }
     }
 
-    /// Checks the command for a fourth member next to one at these URLs, without the common part.
+    /// Checks the new member's start command from `--listen-peer-urls` on, given an existing member's URLs.
     #[track_caller]
     fn check(peer: &str, other: (&str, &str), expected: &str) {
         let new = member(3, "", peer, "");

@@ -72,7 +72,7 @@ pub fn client_addresses(members: &[Member], security: &Security) -> Vec<Address>
         .collect()
 }
 
-/// Returns true if the member has started, which is when it gets a name.
+/// Returns true if the member has started. Unstarted members have no name.
 pub fn is_started(member: &Member) -> bool {
     !member.name.is_empty()
 }

@@ -65,7 +65,7 @@ pub async fn run(arguments: &MoveLeaderArguments, cluster: &Cluster) -> Result<R
     )))
 }
 
-/// The leader's ID and address, if this is the leader.
+/// Returns the responding member's ID and address if it is the leader.
 fn leads(asked: &EndpointResponse<StatusResponse>) -> Option<(u64, &Address)> {
     let answer = asked.answer.as_ref().ok()?;
     let id = answer.header.as_ref()?.member_id;

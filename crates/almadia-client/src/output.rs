@@ -1,6 +1,6 @@
 //! Prints responses as text, as JSON or in etcdctl's formats.
 //!
-//! Other modules only format; printing happens here. Unusual keys never fail: text is escaped, JSON uses base64.
+//! Other modules only format; printing happens here. Binary keys are escaped in text and base64-encoded in JSON.
 
 use std::io::Write;
 
@@ -50,7 +50,7 @@ impl Report {
         }
     }
 
-    /// The result of a command that has printed everything already.
+    /// Creates an empty report for a command that has already printed its output.
     pub fn printed() -> Self {
         Self::new("", Value::Null)
     }
@@ -112,8 +112,8 @@ pub fn tell_line(text: &str) {
     tell(without_controls(text));
 }
 
-/// Escapes control characters, which a file name, a key or a server may bring into a message: they would start a new line in a log,
-/// or command the terminal.
+/// Escapes control characters from file names, keys or server messages, to prevent injection of log lines or terminal
+/// escape sequences.
 pub fn without_controls(text: &str) -> String {
     let is_control = |letter: char| {
         // Also the line separators and the marks that reverse the direction of text.
@@ -168,7 +168,7 @@ pub fn pair_json(pair: &KeyValue, with_value: bool) -> Value {
     Value::Object(object)
 }
 
-/// A key and its value as one line of text.
+/// Formats a key-value pair as one line of text.
 pub fn pair_line(pair: &KeyValue, with_value: bool) -> String {
     if with_value {
         format!("{}\t{}\n", escaped(&pair.key), escaped(&pair.value))

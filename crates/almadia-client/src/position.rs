@@ -1,6 +1,6 @@
 //! Reads a write's log index, term and leader from the response.
 //!
-//! It sends no request; other etcd servers return only the term.
+//! No extra request is sent. Non-Almadia servers return only the term.
 
 use almadia_proto::etcdserverpb::ResponseHeader;
 use tonic::metadata::MetadataMap;

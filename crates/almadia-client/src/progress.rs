@@ -1,4 +1,4 @@
-//! Shows the progress of long work on standard error.
+//! Shows the progress of long-running operations on standard error.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ impl Progress {
         }
     }
 
-    /// Shows the line if one is due.
+    /// Prints a progress line if the update interval has elapsed.
     pub(crate) fn show(&mut self, line: impl FnOnce() -> String) {
         let (interval, end) = if self.is_terminal {
             (INTERVAL_TERMINAL, "      \r")
@@ -37,7 +37,7 @@ impl Progress {
         }
     }
 
-    /// Shows the line if one is due, with an estimate of the remaining time.
+    /// Prints a progress line with the estimated remaining time, if the update interval has elapsed.
     pub(crate) fn show_share(&mut self, done: u64, total: u64, line: impl FnOnce() -> String) {
         let begun = self.begun;
         self.show(|| {

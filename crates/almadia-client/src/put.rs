@@ -45,7 +45,7 @@ pub struct PutArguments {
 }
 
 impl PutArguments {
-    /// Whether the value comes from standard input. For etcdctl, `-` is a value like any other.
+    /// Whether the value is read from standard input. etcdctl treats `-` as a literal value.
     pub fn reads_input(&self) -> bool {
         match &self.value {
             Some(value) => value == "-" && !is_called_etcdctl(),
@@ -72,7 +72,7 @@ impl PutArguments {
         })
     }
 
-    /// An empty standard input counts as a value only with `-`.
+    /// Reads the value from standard input. Empty input is accepted only with an explicit `-`.
     fn read_value(&self) -> Result<Vec<u8>, CommandError> {
         let missing =
             || CommandError::usage("the value is missing: pass it as an argument or on standard input");
@@ -91,7 +91,7 @@ impl PutArguments {
     }
 }
 
-/// Parses a lease ID as it is printed: hexadecimal.
+/// Parses a hexadecimal lease ID.
 pub fn lease_id(text: &str) -> Result<i64, String> {
     let digits = text.strip_prefix("0x").unwrap_or(text);
     u64::from_str_radix(digits, 16)

@@ -1,4 +1,4 @@
-//! Names of earlier releases, kept for programs written against them.
+//! Re-exports names from earlier releases for backward compatibility.
 
 /// The former path of [`almadia_snapshot::etcd_directory`].
 pub mod etcd_directory {

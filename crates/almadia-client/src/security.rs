@@ -101,7 +101,7 @@ impl Default for Security {
 }
 
 impl Security {
-    /// Takes the flags, and etcdctl's variables where flags are missing.
+    /// Builds the settings from the flags, falling back to etcdctl's environment variables.
     pub fn new(arguments: &TlsArguments) -> Self {
         Self::of(arguments, |name| std::env::var(name).ok())
     }
@@ -144,7 +144,7 @@ impl Security {
         self.is_default
     }
 
-    /// The TLS connector; reads the files at the first call.
+    /// Returns the TLS connector, loading the files on first use.
     pub fn connector(&self) -> Result<Arc<Connector>, CommandError> {
         let made = self.connector.get_or_init(|| {
             let made = Connector::for_clients(&self.files).map_err(|error| error.to_string());

@@ -1,6 +1,6 @@
 //! Adds the number and causes of slow requests to `almadia status`.
 //!
-//! Only Almadia's servers have this call; others are skipped, and so are members that deny permission.
+//! Non-Almadia servers lack this RPC and are skipped, as are members that deny permission.
 
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::{SlowRequest, SlowResponse};

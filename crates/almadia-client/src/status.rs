@@ -22,7 +22,7 @@ use super::startup_probe;
 use super::status_cluster;
 use super::status_health;
 
-/// The status response of one address.
+/// The status response from one endpoint.
 pub type MemberStatus = EndpointResponse<StatusResponse>;
 
 /// The arguments of `almadia status`.
@@ -83,7 +83,7 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
     Ok(report)
 }
 
-/// Sends the request to all addresses at once. A member that waits for its cluster has no status, but reports the reason.
+/// Requests all statuses concurrently. A member that is still waiting for its cluster reports the reason instead.
 async fn ask_or_hear(addresses: Vec<Address>, cluster: &Cluster) -> Vec<MemberStatus> {
     let ask = |address: Address| {
         let asked = ask_as(vec![address.clone()], cluster.timeout(), cluster.login());
@@ -121,7 +121,7 @@ fn is_not_yet(status: &MemberStatus) -> bool {
     matches!(&status.answer, Err(reason) if reason.starts_with(NOT_YET))
 }
 
-/// Sends the request to all addresses at once; the responses are in the order of the addresses.
+/// Requests the status of all addresses concurrently, and returns the responses in the same order.
 pub async fn ask(addresses: Vec<Address>, timeout: Duration) -> Vec<MemberStatus> {
     ask_as(addresses, timeout, None).await
 }
@@ -196,12 +196,12 @@ fn role(answer: &StatusResponse) -> &'static str {
     }
 }
 
-/// The number at the end of a name, as in the names of a StatefulSet's pods.
+/// Parses the numeric suffix of a name, such as a StatefulSet pod's ordinal.
 fn ordinal(name: &str) -> Option<u32> {
     name.rsplit_once('-')?.1.parse().ok()
 }
 
-/// Entries that are committed, according to other members, and not applied there.
+/// Returns the number of entries that are committed in the cluster but not yet applied by this member.
 fn lag(answer: &StatusResponse, newest: u64) -> u64 {
     newest.saturating_sub(answer.raft_applied_index)
 }

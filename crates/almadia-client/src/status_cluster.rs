@@ -1,4 +1,4 @@
-//! Adds the cluster's size and the leader's current work to `almadia status`.
+//! Adds the cluster's size and the leader's current activity to `almadia status`.
 
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::{ClusterMember, ClusterRequest, ClusterResponse};
@@ -21,7 +21,7 @@ pub async fn ask(cluster: &Cluster) -> Option<ClusterResponse> {
     answer.ok().map(tonic::Response::into_inner)
 }
 
-/// The text below the table.
+/// Formats the cluster summary that is printed below the member table.
 pub fn text(told: &ClusterResponse) -> String {
     let mut text = "\n".to_owned();
     if let Some((size, voters)) = sizes(told) {
@@ -53,7 +53,7 @@ pub fn text(told: &ClusterResponse) -> String {
     text
 }
 
-/// The number of members and of voters; none without a leader.
+/// Returns the member and voter counts, or `None` if there is no leader.
 fn sizes(told: &ClusterResponse) -> Option<(usize, usize)> {
     let voters = told.members.iter().filter(|member| member.votes).count();
     (!told.members.is_empty()).then_some((told.members.len(), voters))

@@ -49,7 +49,7 @@ pub(crate) async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<A
     }
 }
 
-/// The highest version that a member has applied, with the leader's reason if the leader was asked and holds it back.
+/// Formats the highest applied cluster version, with the leader's reason for not raising it, if reported.
 fn version_line(responses: &[&MemberHealthResponse]) -> Option<String> {
     let versions = responses.iter().map(|health| health.cluster_version);
     let version = versions.max().filter(|version| *version != 0)?;
@@ -65,7 +65,7 @@ fn version_line(responses: &[&MemberHealthResponse]) -> Option<String> {
     Some(format!("cluster version: {version}{reason}\n"))
 }
 
-/// `None` for a healthy member with a fast disk.
+/// Summarizes a member's problems, or returns `None` if it is healthy and its disk is not slow.
 fn summary(health: &MemberHealthResponse) -> Option<String> {
     let mut parts = Vec::new();
     if !health.problem.is_empty() {

@@ -1,6 +1,6 @@
 //! Derives chains, restorable intervals and missing chunks from the names of an archive's objects.
 //!
-//! Chunks may overlap in any way: a merged chunk covers smaller ones, and two jobs cut the same history differently.
+//! Chunks may overlap in any way: a merged chunk covers smaller ones, and two jobs may use different boundaries.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ pub struct Point {
     pub timeline: Timeline,
     /// The last revision.
     pub revision: i64,
-    /// The last journal event.
+    /// The sequence number of the last journal event.
     pub sequence: u64,
     /// The cluster time.
     pub time_ms: u64,
@@ -42,11 +42,11 @@ pub struct Interval {
     pub first: Point,
     /// The newest restorable point.
     pub last: Point,
-    /// The size of its snapshots and of one chain of chunks.
+    /// Total size of the interval's snapshots and of one chain of chunks.
     pub bytes: u64,
 }
 
-/// A gap in a timeline that no chunk covers. Displays as the cause of an error.
+/// A gap in a timeline that no chunk covers. Its `Display` output is used in error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Hole {
@@ -57,7 +57,7 @@ pub struct Hole {
 }
 
 impl Catalog {
-    /// Lists the folder of an archive.
+    /// Builds the catalog by listing the archive folder.
     pub async fn load(folder: &BackupLocation) -> Result<Self, CommandError> {
         Ok(Self::of(folder.files(NAME_PREFIX).await?))
     }
@@ -81,7 +81,7 @@ impl Catalog {
         self.chunks.retain(|chunk| !is_removed(&chunk.name()));
     }
 
-    /// All timelines that have an object.
+    /// Returns all timelines that contain at least one object.
     pub fn timelines(&self) -> BTreeSet<Timeline> {
         let of_chunks = self.chunks.iter().map(|chunk| chunk.timeline);
         let of_snapshots = self.snapshots.iter().map(|snapshot| snapshot.timeline);
@@ -99,7 +99,7 @@ impl Catalog {
         &self.snapshots[start..self.snapshots.partition_point(|one| one.timeline <= timeline)]
     }
 
-    /// The chunk that ends last.
+    /// Returns the chunk with the latest end position.
     pub fn head(&self, timeline: Timeline) -> Option<Chunk> {
         let chunks = self.chunks_of(timeline).iter();
         chunks.max_by_key(|chunk| chunk.end).copied()
@@ -111,7 +111,7 @@ impl Catalog {
         Some((Point::at(timeline, start), Point::at(timeline, end)))
     }
 
-    /// The timeline that was written last.
+    /// Returns the most recently written timeline.
     pub fn newest_timeline(&self) -> Option<Timeline> {
         self.timelines()
             .into_iter()
@@ -123,7 +123,7 @@ impl Catalog {
         self.chunks.iter().map(|chunk| chunk.clock_ms).max().unwrap_or(0)
     }
 
-    /// Orders timelines by when they were last written. Cluster time would not do: a restore can set it back.
+    /// Returns a key that sorts timelines by last write. Cluster time is unsuitable because a restore can rewind it.
     pub fn recency(&self, timeline: Timeline) -> (u64, u32) {
         let clocks = self.chunks_of(timeline).iter().map(|chunk| chunk.clock_ms);
         let of_snapshots = self.snapshots_of(timeline).iter().map(|one| one.clock_ms);
@@ -148,7 +148,7 @@ impl Catalog {
         }
     }
 
-    /// The chunks with all changes after `from` up to `to`; `None` if one is missing.
+    /// Returns the chunks that cover the changes in `(from, to]`, or `None` if a chunk is missing.
     pub fn path(&self, timeline: Timeline, from: Position, to: Position) -> Option<Vec<Chunk>> {
         if from >= to {
             return Some(Vec::new());
@@ -219,8 +219,8 @@ impl Catalog {
         holes
     }
 
-    /// The chunks whose changes are all in one other chunk. That chunk is never among them, nor is an empty chunk that
-    /// marks the end of its timeline.
+    /// Returns the redundant chunks, each of which is fully covered by another chunk. The result never includes the
+    /// covering chunk, or an empty chunk that marks the end of its timeline.
     pub fn covered(&self) -> Vec<Chunk> {
         let mut covered = Vec::new();
         for chunks in self.chunks.chunk_by(|a, b| a.timeline == b.timeline) {
@@ -237,7 +237,7 @@ impl Catalog {
 }
 
 impl Point {
-    /// The last complete state at a mark.
+    /// Returns the point at `mark`, rounded down to the last complete revision.
     pub fn at(timeline: Timeline, mark: Mark) -> Self {
         Self {
             timeline,
@@ -253,12 +253,12 @@ impl Point {
         Position::new(self.revision, self.sequence)
     }
 
-    /// The same state in another timeline of its branch.
+    /// Returns the equivalent point in another timeline of the same branch.
     pub(super) fn on(self, timeline: Timeline) -> Self {
         Self { timeline, ..self }
     }
 
-    /// The position with its time.
+    /// Returns the point's position and time.
     pub fn mark(self) -> Mark {
         Mark {
             position: self.position(),

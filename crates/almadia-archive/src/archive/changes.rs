@@ -14,21 +14,21 @@ use super::format::{Change, Content, Query};
 use super::name::{Chunk, Position};
 use super::object::ReadError;
 
-/// The number of chunks whose indexes are fetched at the same time.
+/// Maximum number of chunk indexes to fetch concurrently.
 const PREFETCH_CHUNKS_MAX: usize = 32;
 
 /// Maximum size of the blocks that are prefetched with a chunk's index. Larger ones are fetched on demand.
 const PREFETCH_BYTES_MAX: u64 = 256 << 10;
 
-/// A revision with more changes is returned in parts.
+/// Maximum number of changes per item. Larger revisions are split into several items.
 const PART_CHANGES_MAX: usize = 1024;
 
-/// A revision, or a part of it, or a journal event.
+/// An element of the change stream: a full or partial revision, or a journal event.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Item {
-    /// Changes of keys.
+    /// The key changes of one revision.
     Revision(RevisionChanges),
-    /// An event of the journal.
+    /// A journal event.
     Event(JournalEvent),
 }
 
@@ -37,9 +37,9 @@ pub struct Changes<'a> {
     archive: &'a Archive,
     query: &'a Query,
     to: Point,
-    /// Everything up to here has been returned, or is in `changes` and `events`.
+    /// The position up to which all items have been returned, or buffered in `changes` and `events`.
     reached: Position,
-    /// The chunks after those in `prefetched`.
+    /// The remaining chunks, which have not been prefetched yet.
     path: VecDeque<Chunk>,
     prefetched: VecDeque<(Chunk, Result<Prefetched<'a>, ReadError>)>,
     changes: VecDeque<(Bytes, Change)>,
@@ -52,7 +52,7 @@ enum Prefetched<'a> {
 }
 
 impl Archive {
-    /// The changes after `from` up to `to`, which are points of one timeline.
+    /// Streams the changes in `(from, to]`. Both points must be in the same timeline.
     pub fn changes<'a>(&'a self, from: Point, to: Point, query: &'a Query) -> Changes<'a> {
         Changes {
             archive: self,
@@ -68,7 +68,7 @@ impl Archive {
 }
 
 impl Changes<'_> {
-    /// The next item; `None` at the end.
+    /// Returns the next item, or `None` at the end of the stream.
     pub async fn next(&mut self) -> Result<Option<Item>, CommandError> {
         while self.changes.is_empty() && self.events.is_empty() && self.read_chunk().await? {}
         let next_revision = self.changes.front().map(|(_, change)| change.revision);
@@ -92,7 +92,7 @@ impl Changes<'_> {
         Ok(Some(Item::Revision(part)))
     }
 
-    /// Reads the next chunk, or plans again if that fails. Returns false at the end.
+    /// Reads the next chunk, or discards it and resets the path if it is unreadable. Returns false at the end.
     async fn read_chunk(&mut self) -> Result<bool, CommandError> {
         if self.reached >= self.to.position() {
             return Ok(false);
@@ -137,7 +137,7 @@ impl Changes<'_> {
         Ok(())
     }
 
-    /// Keeps the records that are after those of earlier chunks, and not after the end.
+    /// Buffers a chunk's records, skipping those that were already read or are past the end point.
     fn accept(&mut self, mut content: Content, end: Position) {
         let (from, to) = (self.reached, self.to);
         let is_wanted =

@@ -42,7 +42,7 @@ impl<'a> ChunkReader<'a> {
         })
     }
 
-    /// The prefixes that the timeline leaves out.
+    /// Returns the prefixes that are excluded from the timeline.
     pub(super) fn excluded(self) -> Vec<Bytes> {
         self.index.excluded
     }
@@ -58,7 +58,7 @@ impl<'a> ChunkReader<'a> {
         blocks.map(|(block, _)| u64::from(block.raw_bytes)).sum()
     }
 
-    /// The selected records, in the order of the changes.
+    /// Reads the records that match the query, in apply order.
     pub(super) async fn read(mut self, query: &Query) -> Result<Content, ReadError> {
         let mut content = Content::default();
         let blocks = self.selected(query);

@@ -1,11 +1,9 @@
 //! Encodes and decodes a chunk: an index, then compressed blocks of records in key order.
 //!
-//! ```text
-//! magic 8, format version u32, index length u32, index CRC u32, index, block, block, ...
-//! ```
+//! ```text magic 8, format version u32, index length u32, index CRC u32, index, block, block, ... ```
 //!
-//! A journal event is a record with an empty key, so the events of a chunk come first. Decoding never panics, whatever
-//! the bytes. `docs/internals/archive.md` describes the format.
+//! A journal event is a record with an empty key, so the events of a chunk come first. Decoding never panics on any
+//! input. `docs/internals/archive.md` describes the format.
 
 use std::ops::Range;
 
@@ -29,7 +27,7 @@ const BLOCK_BYTES: usize = 64 << 10;
 /// Maximum length of a block's first and last key in the index. Longer keys make queries read more blocks.
 const INDEX_KEY_BYTES_MAX: usize = 256;
 
-/// The memory that sorting a record takes.
+/// Memory overhead per record during sorting.
 const SORT_BYTES_PER_RECORD: usize = 48;
 
 /// Maximum compression ratio of LZ4. A larger declared size indicates corruption, and is not allocated.
@@ -44,7 +42,7 @@ pub struct Query {
     pub events: bool,
 }
 
-/// Encoded records in the order of the changes.
+/// Encoded records in apply order.
 #[derive(Default)]
 pub struct Records {
     bytes: Vec<u8>,
@@ -77,7 +75,7 @@ pub(super) struct Change {
 /// Describes a chunk and its blocks.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Index {
-    /// The object's name, which detects a renamed or swapped object.
+    /// The object's name, stored to detect a renamed or swapped object.
     #[prost(string, tag = "1")]
     pub name: String,
     #[prost(bytes = "bytes", repeated, tag = "2")]
@@ -90,7 +88,7 @@ pub(super) struct Index {
     pub awaits_snapshot: bool,
 }
 
-/// Describes one block. Blocks follow each other without space between them.
+/// The index entry of one block. Blocks are stored contiguously.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Block {
     #[prost(bytes = "bytes", tag = "1")]
@@ -187,7 +185,7 @@ impl Records {
         self.count == 0
     }
 
-    /// Frees unused capacity, and returns the memory that the records take until they are in a chunk.
+    /// Frees unused capacity, and returns the memory needed to hold the records and encode them into a chunk.
     pub fn shrink(&mut self) -> usize {
         self.bytes.shrink_to_fit();
         size_of::<Self>() + self.bytes.len() + self.count * SORT_BYTES_PER_RECORD
@@ -201,7 +199,7 @@ impl Records {
     }
 }
 
-/// Encodes the chunk with this name from consecutive records.
+/// Encodes consecutive records into a chunk with the given name.
 pub fn encode(name: &str, excluded: &[Bytes], awaits_snapshot: bool, records: &[Records]) -> Vec<Bytes> {
     let mut sorted = Vec::with_capacity(records.iter().map(|records| records.count).sum());
     for records in records {
@@ -244,7 +242,7 @@ pub fn encode(name: &str, excluded: &[Bytes], awaits_snapshot: bool, records: &[
 }
 
 impl Index {
-    /// The length of the prelude and the index, from the first [`PRELUDE_BYTES`] of a chunk.
+    /// Parses the first [`PRELUDE_BYTES`] of a chunk and returns the offset at which the index ends.
     pub(super) fn end(prelude: &[u8]) -> Result<u64, String> {
         let fields = prelude.strip_prefix(MAGIC).filter(|fields| fields.len() >= 12);
         let mut fields = fields.ok_or("it does not begin like a chunk")?;
@@ -275,7 +273,7 @@ impl Index {
 }
 
 impl Content {
-    /// Verifies a block, and adds those of its records that the query selects.
+    /// Verifies a block and appends the records that match the query.
     pub(super) fn add_block(&mut self, block: &Block, stored: &[u8], query: &Query) -> Result<(), String> {
         let raw = decompress(stored, block.crc)?;
         let mut rest = &raw[..];
@@ -297,7 +295,7 @@ impl Content {
 }
 
 impl Change {
-    /// The change's revision, without changes.
+    /// Creates a revision with this change's metadata and an empty change list.
     pub(super) fn to_revision(&self) -> RevisionChanges {
         let author = Some(&self.author[..]).filter(|author| !author.is_empty());
         message!(RevisionChanges {
@@ -328,7 +326,7 @@ fn put_field(out: &mut Vec<u8>, field: &[u8]) {
     out.extend_from_slice(field);
 }
 
-/// The key and the body of the next record.
+/// Consumes the next record and returns its key and body.
 fn take_record<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let mut take_field = || {
         let len = usize::try_from(decode_varint(&mut *rest).ok()?).ok()?;
@@ -397,7 +395,7 @@ mod tests {
     }
 
     proptest! {
-        /// This includes bytes with a valid checksum, which a faulty writer could produce.
+        /// Also covers malformed input with a valid checksum, which a faulty writer could produce.
         #[test]
         fn decode_does_not_panic_on_arbitrary_bytes(
             noise in prop::collection::vec(any::<u8>(), 0..40),

@@ -1,7 +1,7 @@
 //! Marks the lease events that the cluster's journal dropped, and restores a state without them.
 //!
-//! The journal keeps about 10,000 grants, revocations and compactions, whatever history of keys the cluster has. The
-//! revisions suffice to restore the keys: each put names its lease, and a revocation's deletions are a revision.
+//! The journal retains about 10,000 grants, revocations and compactions, regardless of the retained key history. Keys
+//! can be restored from revisions alone: each put records its lease, and a revocation's deletions form a revision.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -12,20 +12,20 @@ use almadia_store::View;
 use bytes::Bytes;
 use prost::Message;
 
-/// The TTL of a restored lease whose grant was dropped. A shorter one would delete keys before their clients are back.
+/// TTL for a restored lease whose grant event was dropped. A shorter TTL would expire keys before clients reconnect.
 pub const ASSUMED_TTL_SECONDS: i64 = 3600;
 
-/// Turns a journal with dropped events into one that the store can replay: numbered without gaps, and consistent.
+/// Repairs a journal with dropped events so that it is consistent and consecutively numbered, as replay requires.
 ///
-/// A lease whose revocation was dropped stays, without keys, until it expires.
+/// If a revocation was dropped, the lease remains without keys until it expires.
 pub(super) struct LeaseRepair {
     sequence: u64,
     granted: BTreeSet<i64>,
-    /// The existing keys whose lease is unknown. The restored store holds all of them in memory too.
+    /// Live keys attached to an unknown lease. The restored store also holds all of these keys in memory.
     orphans: HashMap<Bytes, i64>,
 }
 
-/// The fields of an event's payload that concern leases. The cluster version fixes their encoding.
+/// The lease-related fields of an event payload. Their encoding is determined by the cluster version.
 #[derive(Clone, PartialEq, Message)]
 struct LeasePayload {
     #[prost(uint64, tag = "1")]
@@ -55,7 +55,7 @@ pub fn is_placeholder(event: &JournalEvent) -> bool {
 }
 
 impl LeaseRepair {
-    /// Starts from the tables of a snapshot.
+    /// Initializes the repair state from a snapshot's tables.
     pub(super) fn after(tables: &View) -> Self {
         Self {
             sequence: tables.journal().last_sequence(),
@@ -92,7 +92,7 @@ impl LeaseRepair {
         revocation.into_iter().chain([renumbered.into()]).collect()
     }
 
-    /// The grants of the unknown leases that have keys at the last revision.
+    /// Returns synthetic grants for the unknown leases that still have keys at the last revision.
     pub(super) fn finish(mut self, revision: i64) -> Vec<Bytes> {
         let unknown = &BTreeSet::from_iter(self.orphans.values().copied()) - &self.granted;
         let grants = unknown.into_iter().map(|id| LeaseGrant {

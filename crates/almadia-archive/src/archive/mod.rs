@@ -1,7 +1,7 @@
 //! Reads the archive that `almadia backup follow` writes: snapshots, and chunks of changes between them.
 //!
-//! The archive may change while it is read. A missing or corrupt object is replaced by others that have the same
-//! changes. If there are none, the error reports the cause and the nearest restorable point.
+//! The archive may change while it is read. If an object is missing or corrupt, the reader falls back to others with
+//! the same changes. If there are none, the error reports the cause and the nearest restorable point.
 
 mod catalog;
 mod changes;
@@ -46,10 +46,10 @@ pub use self::walk::{WalkItem, Window};
 use crate::encryption::{Identities, IdentityArguments};
 use crate::location::BackupLocation;
 
-/// The folder of a backup location that has the archive. `backup create --keep` never looks into it.
+/// The archive's subfolder within a backup location. `backup create --keep` ignores it.
 pub const FOLDER: &str = "archive";
 
-/// An archive that is open for reading. Displays as its backup location.
+/// An archive that is open for reading. `Display` prints its backup location.
 pub struct Archive {
     location: String,
     folder: BackupLocation,
@@ -91,7 +91,7 @@ impl Archive {
         }))
     }
 
-    /// The objects that are not known to be unusable.
+    /// Returns the catalog, excluding objects that were found to be unreadable.
     pub fn catalog(&self) -> Rc<Catalog> {
         Rc::clone(&self.catalog.borrow())
     }
@@ -101,7 +101,7 @@ impl Archive {
         self.catalog().intervals()
     }
 
-    /// Fails unless the archive is of this cluster, or of one that shares its origin through a restore.
+    /// Fails unless the archive belongs to this cluster, or to one related to it by a restore.
     pub fn check_cluster(&self, cluster_id: u64, lineage: u64) -> Result<(), CommandError> {
         let timelines = self.catalog().timelines();
         let is_related = |timeline: &Timeline| timeline.is_related(cluster_id, lineage);
@@ -126,7 +126,7 @@ impl Archive {
         }
     }
 
-    /// The prefixes that a timeline leaves out. Without a readable chunk there are none: a snapshot has all keys.
+    /// Returns a timeline's excluded prefixes. Empty if no chunk is readable, because snapshots contain all keys.
     pub async fn excluded(&self, timeline: Timeline) -> Result<Vec<Bytes>, CommandError> {
         loop {
             let Some(chunk) = self.catalog().head(timeline) else {
@@ -139,7 +139,7 @@ impl Archive {
         }
     }
 
-    /// The prefixes whose state at a point is unknown.
+    /// Returns the excluded prefixes, whose keys cannot be restored at the given point.
     pub async fn excluded_at(&self, point: Point) -> Result<Vec<Bytes>, CommandError> {
         self.excluded_on(&self.route(point)?).await
     }
@@ -175,7 +175,7 @@ impl Archive {
         self.damages().pop()
     }
 
-    /// Removes an unreadable object from the catalog, so that the caller can plan again without it.
+    /// Removes an unreadable object from the catalog, so that the caller can retry without it.
     async fn discard(&self, name: String, error: ReadError) -> Result<(), CommandError> {
         let (damage, mut catalog) = match error {
             ReadError::Failed(error) => return Err(error),
@@ -200,7 +200,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Discards the snapshot from which a point was being read, and returns the error of that attempt.
+    /// Discards an unreadable base snapshot, and returns the error to report for `point`.
     async fn abandon(&self, base: Snapshot, point: Point, error: ReadError) -> CommandError {
         self.discard(base.name(), error)
             .await
@@ -213,7 +213,7 @@ impl Archive {
         !Rc::ptr_eq(catalog, &self.catalog())
     }
 
-    /// Repeats a failed attempt if it has discarded an object, because other objects may have the same content.
+    /// Retries an operation whenever it fails after discarding an object, since others may hold the same data.
     async fn around_damage<T>(
         &self,
         mut attempt: impl AsyncFnMut() -> Result<T, CommandError>,
@@ -227,7 +227,7 @@ impl Archive {
         }
     }
 
-    /// The error for a point that was restorable before an object was discarded.
+    /// Builds the error for a point that became unrestorable when an object was discarded.
     fn lost(&self, point: Point) -> CommandError {
         let holes = self.catalog().holes();
         let is_before =

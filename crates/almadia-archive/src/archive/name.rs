@@ -14,7 +14,7 @@ use crate::encryption::SUFFIX;
 /// The prefix of every object name.
 pub(crate) const NAME_PREFIX: &str = "t";
 
-/// Revisions, sequences and times in a name are below this, so that arithmetic on them cannot overflow.
+/// Exclusive upper bound on the revisions, sequence numbers and times in a name, to prevent arithmetic overflow.
 const NUMBER_LIMIT: u64 = 1 << 62;
 
 /// One uninterrupted history of one cluster, archived with the same settings.
@@ -39,9 +39,9 @@ pub struct Timeline {
 pub struct Position {
     /// The last complete revision.
     pub revision: i64,
-    /// The last journal event.
+    /// The sequence number of the last journal event.
     pub sequence: u64,
-    /// Inside a revision that is split across chunks: the first change of `revision + 1` that is still to come.
+    /// If `revision + 1` is split across chunks, the sub-revision of its next change.
     pub sub: u32,
 }
 
@@ -54,43 +54,43 @@ pub struct Mark {
     pub time_ms: u64,
 }
 
-/// Identifies the last archived revision or event. A cluster whose history has diverged cannot reproduce it.
+/// Identifies the last archived revision or event, in order to detect a cluster whose history has diverged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Witness {
-    /// The revision, or for an event the revision after it.
+    /// The revision number. For an event, this is the revision that follows the event.
     pub revision: i64,
     /// The cluster time of that revision or event.
     pub time_ms: u64,
 }
 
-/// An object with the changes after `start`, up to `end`.
+/// An archive object that contains the changes in `(start, end]`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Chunk {
     /// The timeline that contains the chunk.
     pub timeline: Timeline,
-    /// Exclusive.
+    /// The start of the chunk (exclusive).
     pub start: Mark,
-    /// Inclusive.
+    /// The end of the chunk (inclusive).
     pub end: Mark,
     /// The last revision or event up to `end`.
     pub witness: Witness,
-    /// The retention clock at `end`: the cluster time that the archive has covered so far, without jumps.
+    /// The retention clock at `end`: the total cluster time archived so far, excluding clock jumps.
     pub clock_ms: u64,
     /// The size of the object; not part of the name.
     pub bytes: u64,
 }
 
-/// An object with a snapshot, in the format of `almadia snapshot save`.
+/// An archive object that contains a snapshot, in the format of `almadia snapshot save`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Snapshot {
     /// The timeline that contains the snapshot.
     pub timeline: Timeline,
-    /// The position and time of its state.
+    /// The position and time at which the snapshot was taken.
     pub mark: Mark,
     /// The time of the snapshot's revision, or 0 if unknown. Distinguishes equal revision numbers in different
     /// timelines.
     pub written_ms: u64,
-    /// As [`Chunk::clock_ms`].
+    /// The retention clock. See [`Chunk::clock_ms`].
     pub clock_ms: u64,
     /// The size of the object; not part of the name.
     pub bytes: u64,
@@ -171,12 +171,12 @@ impl Position {
         }
     }
 
-    /// The last revision of which any change is before the position.
+    /// Returns the last revision that has at least one change before this position.
     pub fn last_started(self) -> i64 {
         self.revision + i64::from(self.sub > 0)
     }
 
-    /// Whether the change with this revision and sub comes after the position.
+    /// Returns true if this position precedes the change with the given revision and sub-revision.
     pub fn precedes(self, revision: i64, sub: u32) -> bool {
         (revision, sub) >= (self.revision + 1, self.sub)
     }

@@ -1,4 +1,4 @@
-//! Reads byte ranges of an object's plain text, fetching only what they need.
+//! Reads plaintext byte ranges of an object without downloading all of it.
 
 use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
@@ -9,11 +9,11 @@ use bytes::Bytes;
 use crate::encryption::{Identities, UnlockError};
 use crate::location::BackupLocation;
 
-/// age encrypts frames of this size, and appends a tag to each.
+/// Plaintext size of an age encryption frame. Each frame is followed by an authentication tag.
 const FRAME_BYTES: u64 = 64 << 10;
 const TAG_BYTES: u64 = 16;
 
-/// The first request: usually enough for a chunk's index, and with encryption for the age header and the first frame.
+/// Size of the initial read. It usually covers a chunk's index or, if encrypted, the age header and first frame.
 const FRONT_BYTES: u64 = 32 << 10;
 const ENCRYPTED_FRONT_BYTES: u64 = 96 << 10;
 
@@ -23,7 +23,7 @@ pub(crate) enum ReadError {
     /// The object was deleted after the listing, usually because a larger chunk replaced it.
     Missing,
     Damaged(String),
-    /// The key is missing or wrong.
+    /// The decryption key is missing or wrong.
     Locked(UnlockError),
     /// A failure that is unrelated to the object itself.
     Failed(CommandError),
@@ -74,7 +74,7 @@ impl ReadError {
 }
 
 impl<'a> Object<'a> {
-    /// Fetches the front of an object of this size. It is encrypted if there are `identities`.
+    /// Opens an object by fetching its first bytes. The object is treated as encrypted if `identities` is set.
     pub(super) async fn open(
         place: &'a BackupLocation,
         name: String,
@@ -103,7 +103,7 @@ impl<'a> Object<'a> {
         Ok(object)
     }
 
-    /// The length of the plain text.
+    /// Returns the plaintext length.
     pub(super) fn plain_bytes(&self) -> u64 {
         let Some((_, start)) = self.encryption else {
             return self.fetched.bytes;
@@ -112,7 +112,7 @@ impl<'a> Object<'a> {
         frames.saturating_sub(frames.div_ceil(FRAME_BYTES + TAG_BYTES) * TAG_BYTES)
     }
 
-    /// Reads a range that is not empty, with at most one request.
+    /// Reads a non-empty range with at most one request.
     pub(super) async fn read(&mut self, range: Range<u64>) -> Result<Bytes, ReadError> {
         if range.end > self.plain_bytes() {
             return Err(ReadError::damaged("it is truncated"));

@@ -1,6 +1,6 @@
 //! Restores a point of an archive: a snapshot, and the changes after it.
 //!
-//! The store writes the data directory on a thread of its own, while this task fetches the chunks.
+//! The store writes the data directory on a dedicated thread, while this task fetches the chunks.
 
 use std::path::Path;
 
@@ -26,13 +26,13 @@ use super::snapshot::VerifyingReader;
 use super::timelines::Route;
 use crate::cannot_use;
 
-/// Changes are passed to the store's thread in batches of this size. The task waits while one batch is queued.
+/// Size of the batches sent to the store thread. The sender blocks while a batch is queued.
 const BATCH_BYTES: usize = 1 << 20;
 
 /// Maximum size of the values that the store keeps in memory.
 const VALUES_BYTES_MAX: u64 = 8 << 20;
 
-/// Changes for the store; `None` after the last ones.
+/// A batch of changes to replay. `None` marks the end of the stream.
 type Batch = Option<Vec<ReplayedChange>>;
 
 /// Describes the data that is missing from a restored state.
@@ -40,12 +40,12 @@ type Batch = Option<Vec<ReplayedChange>>;
 pub struct RestoreSummary {
     /// The prefixes that were not archived.
     pub excluded: Vec<Bytes>,
-    /// The lease events between the snapshot and the point that were not archived.
+    /// Number of lease events between the snapshot and the restore point that were not archived.
     pub dropped_events: u64,
 }
 
 impl Archive {
-    /// Writes the data directory of `arguments`, which must be inside `scratch`. Returns the JSON of `snapshot restore`.
+    /// Restores into the data directory in `arguments`, which must be in `scratch`. Returns `snapshot restore` JSON.
     pub async fn restore(
         &self,
         point: Point,
@@ -154,8 +154,8 @@ impl Archive {
     }
 }
 
-/// Returns the name from which the IDs are derived, along with the revision and the flags. Members compare state
-/// hashes, so the name includes the snapshot exactly when that affects the state.
+/// Returns the state name, from which the restored IDs are derived together with the revision and flags. Members
+/// compare state hashes, so the name identifies the base snapshot if and only if it affects the restored state.
 fn state_name(point: Point, base: Snapshot, tables: &View, restored: &RestoreSummary) -> String {
     let (timeline, start) = (point.timeline, base.mark.position);
     let mut name = format!(

@@ -15,7 +15,7 @@ use super::name::{Chunk, Position, Timeline};
 use super::object::ReadError;
 use crate::point::{self, format_time, now_ms};
 
-/// Two timelines that end this close to each other were both being written, so neither is the newest.
+/// Timelines that end within this interval of each other are considered concurrent, so neither is the newest.
 const CONCURRENT_MS: u64 = 5000;
 
 /// A requested point.
@@ -23,29 +23,29 @@ const CONCURRENT_MS: u64 = 5000;
 pub enum Target {
     /// The newest restorable point.
     Newest,
-    /// Right after this revision.
+    /// The state immediately after this revision.
     Revision(i64),
-    /// Milliseconds since 1970.
+    /// A Unix timestamp in milliseconds.
     Time(u64),
 }
 
-/// Chooses among timelines.
+/// Criteria for choosing a timeline when resolving a target.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Scope {
     /// Restricts the search to the timeline with this number.
     pub timeline: Option<u32>,
-    /// If several timelines have the target, those of this cluster are preferred.
+    /// The cluster to prefer if several timelines contain the target.
     pub cluster_id: Option<u64>,
 }
 
-/// The target in one timeline.
+/// A match for the target in one timeline.
 #[derive(Clone, Copy)]
 struct Candidate {
     interval: Interval,
     point: Point,
     /// For a revision, the time at which it was written; 0 if unknown.
     written_ms: u64,
-    /// The timeline begins here, so the point may include events after the revision.
+    /// Whether this is the timeline's first point, which may include events after the revision.
     is_first: bool,
 }
 
@@ -161,7 +161,7 @@ impl Archive {
         intervals
     }
 
-    /// The first of these points that has every key of the others.
+    /// Returns the first point whose archived keys are a superset of those of every other point.
     async fn most_complete(&self, target: Target, points: &[Point]) -> Result<Point, CommandError> {
         if let [only] = points {
             return Ok(*only);
@@ -237,7 +237,7 @@ impl Archive {
         })
     }
 
-    /// Of equal candidates the oldest timeline wins, so that a new timeline does not change the result.
+    /// Picks a candidate. Ties go to the oldest timeline, so that adding a timeline does not change the result.
     async fn choose(
         &self,
         target: Target,
@@ -304,7 +304,7 @@ impl Archive {
 }
 
 impl Catalog {
-    /// The first or last point of an interval that is closest to the target; within `scope`, if it has any.
+    /// Returns the interval endpoint closest to the target, preferring intervals within `scope`.
     pub fn nearest(&self, target: Target, scope: Scope) -> Option<Point> {
         let intervals = self.intervals().into_iter();
         let points = intervals.flat_map(|interval| [interval.last, interval.first]);
@@ -318,7 +318,7 @@ impl Catalog {
         })
     }
 
-    /// An error with its cause and the nearest restorable point.
+    /// Builds an error that reports the cause and the nearest restorable point.
     pub fn error_near(&self, target: Target, scope: Scope, cause: String) -> CommandError {
         CommandError::failed(match self.nearest(target, scope) {
             Some(point) if self.timelines().len() > 1 => format!(
@@ -332,7 +332,7 @@ impl Catalog {
 }
 
 impl Target {
-    /// How far the point is after the target, in revisions or milliseconds.
+    /// Returns the signed distance from the target to the point, in revisions or milliseconds.
     fn offset(self, point: Point) -> i128 {
         match self {
             Self::Newest => 0,
@@ -381,7 +381,7 @@ impl Scope {
 }
 
 impl Candidate {
-    /// Timelines share history if a restored cluster starts where the old one was, or if only their settings differ.
+    /// Whether both share a history: one was restored from the other's state, or only their settings differ.
     fn is_same_history(&self, other: &Self, target: Target) -> bool {
         let (one, two) = (self.point.timeline, other.point.timeline);
         if self.written_ms != 0 && other.written_ms != 0 {
@@ -415,7 +415,7 @@ fn after_revision(chunk: &Chunk, content: &Content, revision: i64) -> Position {
     )
 }
 
-/// The time of a revision, or 0 if the chunk has no change of it; and the latest known time up to that revision.
+/// Returns a revision's timestamp (0 if not in the chunk), and the latest known timestamp up to that revision.
 fn times_of_revision(chunk: &Chunk, content: &Content, revision: i64) -> (u64, u64) {
     let mut changes = content.changes.iter().map(|(_, change)| change);
     match changes.rfind(|change| change.revision <= revision && change.time_ms != 0) {
@@ -425,7 +425,7 @@ fn times_of_revision(chunk: &Chunk, content: &Content, revision: i64) -> (u64, u
     }
 }
 
-/// The position just before the chunk's first change or event that is later than the time.
+/// Returns the position just before the chunk's first change or event that is newer than `time_ms`.
 fn at_time(chunk: &Chunk, content: &Content, time_ms: u64) -> Position {
     let mut changes = content.changes.iter().map(|(_, change)| change);
     let later = changes.find(|change| change.time_ms > time_ms);

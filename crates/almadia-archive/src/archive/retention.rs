@@ -3,10 +3,10 @@
 use super::catalog::Catalog;
 use super::name::{Chunk, Snapshot, Timeline};
 
-/// The objects that no point of the last `keep_ms` before `newest` needs. If they are deleted in this order, no chain has
-/// a hole at any moment.
+/// Returns the objects that are not needed to restore any point within `keep_ms` before `newest`. Deleting them in the
+/// returned order never leaves a gap in a chain.
 ///
-/// Nothing expires unless `newest` is restorable, and the timelines of an unrelated cluster never do.
+/// Nothing expires unless `newest` is restorable. Timelines of an unrelated cluster never expire.
 pub fn expired(catalog: &Catalog, newest: &Chunk, keep_ms: u64) -> Vec<String> {
     if catalog.base(newest.timeline, newest.end.position).is_none() {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Streams a snapshot of an archive. Its plain text is never written to a file.
+//! Streams an archived snapshot without writing its plaintext to disk.
 
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Take};
 use std::path::Path;
@@ -20,7 +20,7 @@ use super::timelines::Route;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// A snapshot without the SHA-256 at its end, which is verified when the reader arrives there.
+/// A snapshot reader that strips the trailing SHA-256 and verifies it at the end of the stream.
 pub(super) struct VerifyingReader {
     content: Take<Box<dyn Read + Send>>,
     /// The running digest, or `None` once it has been verified.
@@ -28,8 +28,8 @@ pub(super) struct VerifyingReader {
 }
 
 impl Archive {
-    /// Passes the versions of these keys up to a point to `visit`, oldest first. The last version of a key is its state
-    /// at the point; a deletion has version 0. After damage, the versions start again from an older snapshot.
+    /// Calls `visit` for each version of the selected keys up to a point, oldest first. A key's last version is its
+    /// state at that point, and deletions have version 0. On corruption, iteration restarts from an older snapshot.
     pub async fn visit_versions(
         &self,
         at: Point,

@@ -1,35 +1,35 @@
-//! Derives from names how timelines relate, and which objects lead to a point.
+//! Derives timeline relationships and restore routes from object names.
 
 use super::catalog::{Catalog, Interval, Point};
 use super::name::{Chunk, Snapshot, Timeline};
 
-/// How an interval follows the intervals before it.
+/// The relationship of an interval to the preceding intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transition {
     /// No interval precedes this one.
     First,
-    /// The same history, archived with other excluded prefixes or recipients.
+    /// The same history, archived with different excluded prefixes or recipients.
     Settings,
     /// Changes are missing before this interval.
     Gap,
-    /// The cluster has kept its ID, but repeats revision numbers.
+    /// The cluster was rolled back: it kept its ID but reuses revision numbers.
     Rollback,
-    /// Another cluster of the same lineage.
+    /// The cluster was restored: it has a different ID but the same lineage.
     Restore,
     /// The previous interval belongs to another cluster.
     OtherCluster,
 }
 
-/// A snapshot, and the changes that lead from it to a point.
+/// A base snapshot and the changes to replay on top of it to reach a point.
 #[derive(Debug)]
 pub(super) struct Route {
     pub base: Snapshot,
-    /// For each timeline on the way, the points between which its changes are needed.
+    /// The start and end of the changes to replay from each timeline.
     pub legs: Vec<(Point, Point)>,
 }
 
 impl Catalog {
-    /// The point of an earlier timeline from which this one continues with other settings.
+    /// Returns the point in an earlier timeline from which this one continues after a settings change.
     pub(super) fn predecessor(&self, timeline: Timeline) -> Option<Point> {
         let start = self.chunks_of(timeline).first()?.start;
         let has_start = |chunk: &&Chunk| {
@@ -42,7 +42,7 @@ impl Catalog {
         (start.position.sub == 0).then(|| Point::at(chunk.timeline, start))
     }
 
-    /// The shortest route to a point. Before the first snapshot of a timeline, it begins in the predecessor.
+    /// Returns the shortest route to a point. It starts in the predecessor if the point precedes the first snapshot.
     pub(super) fn route(&self, to: Point) -> Option<Route> {
         if let Some(base) = self.base(to.timeline, to.position()) {
             return Some(Route::direct(base, to));
@@ -56,7 +56,7 @@ impl Catalog {
         Some(route)
     }
 
-    /// A route that stays the same while the job adds snapshots of a cluster that is idle at the point.
+    /// Returns a route that does not change when more snapshots are taken at `to`, as happens on an idle cluster.
     pub(super) fn stable_route(&self, to: Point) -> Option<Route> {
         let (snapshots, position) = (self.snapshots_of(to.timeline), to.position());
         let (earlier, later) =
@@ -87,7 +87,7 @@ impl Timeline {
 }
 
 impl Interval {
-    /// Whether jobs with different settings have archived a common point. Equal positions alone do not show that: a
+    /// Whether jobs with different settings have archived a common point. Equal positions alone are not sufficient: a
     /// cluster that was rolled back repeats them at later times.
     pub(super) fn meets(&self, other: &Self) -> bool {
         let reaches =
@@ -99,7 +99,7 @@ impl Interval {
 }
 
 impl Transition {
-    /// The transition to each interval. The intervals are in the order of [`Catalog::intervals`].
+    /// Returns the transition into each interval. The intervals must be ordered as by [`Catalog::intervals`].
     pub fn of_each(intervals: &[Interval]) -> Vec<Self> {
         let mut branch_start = 0;
         let transition = |(at, interval)| {
@@ -112,7 +112,7 @@ impl Transition {
         intervals.iter().enumerate().map(transition).collect()
     }
 
-    /// Within a branch, a position means the same state in all timelines.
+    /// Whether this transition starts a new branch. Within a branch, equal positions denote equal states.
     pub(super) fn starts_branch(self) -> bool {
         !matches!(self, Self::Settings | Self::Gap)
     }

@@ -13,7 +13,7 @@ use super::object::ReadError;
 use super::resolve::{Scope, Target};
 
 impl Archive {
-    /// Returns the number of verified objects, and warnings. The error describes the first fault.
+    /// Verifies all objects and returns their count and any warnings. The error describes the first failure.
     pub async fn verify(&self) -> Result<(usize, Vec<String>), CommandError> {
         let mut awaiting = BTreeSet::new();
         let (mut verified, mut first_damaged) = (BTreeSet::new(), None);
@@ -40,7 +40,7 @@ impl Archive {
         Ok((verified.len(), self.check_snapshots(&awaiting)?))
     }
 
-    /// Adds the chunk to `awaiting` if it was stored before a snapshot.
+    /// Verifies a chunk, and adds it to `awaiting` if it was stored without a base snapshot.
     async fn verify_chunk(&self, chunk: Chunk, awaiting: &mut BTreeSet<Chunk>) -> Result<(), ReadError> {
         let reader = ChunkReader::open(self, chunk).await?;
         awaiting.extend(reader.awaits_snapshot().then_some(chunk));
@@ -85,8 +85,8 @@ impl Archive {
         }
     }
 
-    /// Fails if a lost snapshot has made a whole timeline unrestorable. States that a stopped job can also leave only
-    /// cause warnings.
+    /// Fails if a lost snapshot has made a whole timeline unrestorable. Only warns if an interrupted job could have
+    /// left the archive in the same state.
     fn check_snapshots(&self, awaiting: &BTreeSet<Chunk>) -> Result<Vec<String>, CommandError> {
         let (catalog, mut warnings) = (self.catalog(), Vec::new());
         for timeline in catalog.timelines() {
@@ -113,12 +113,12 @@ impl Archive {
         Ok(warnings)
     }
 
-    /// Describes the newest timeline if it has no snapshot, or no chunk.
+    /// Returns a message if the newest timeline has no snapshot or no chunk.
     pub fn unfinished(&self) -> Option<String> {
         self.incompleteness(self.catalog().newest_timeline()?)
     }
 
-    /// Describes a timeline if it has no snapshot or no chunk.
+    /// Returns a message if the timeline has no snapshot or no chunk.
     pub fn incompleteness(&self, timeline: Timeline) -> Option<String> {
         let (catalog, number) = (self.catalog(), timeline.number);
         match (catalog.snapshots_of(timeline), catalog.chunks_of(timeline)) {

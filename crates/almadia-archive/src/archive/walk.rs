@@ -17,7 +17,7 @@ use super::resolve::{Scope, Target};
 use super::timelines::Transition;
 use crate::key_range::overlaps;
 
-/// The requested part of the history. A walk may return more.
+/// The requested range of history. A walk may also return items outside it.
 #[derive(Clone, Debug)]
 pub struct Window {
     /// The bounds on the revision.
@@ -29,7 +29,7 @@ pub struct Window {
 /// An element of a walk.
 #[derive(Debug)]
 pub enum WalkItem {
-    /// The next items follow this point without a gap.
+    /// Starts a contiguous run of items after this point.
     Start(Point),
     /// A revision or an event.
     Item(Item),
@@ -39,7 +39,7 @@ pub enum WalkItem {
     Missing(String),
 }
 
-/// A reader of several timelines.
+/// An iterator over the changes of several timelines.
 pub struct Walk<'a> {
     archive: &'a Archive,
     query: &'a Query,
@@ -51,15 +51,15 @@ pub struct Walk<'a> {
     newest: Option<Timeline>,
     /// The current branch and the later ones. Where timelines overlap, the one with the lowest rank is read.
     branches: VecDeque<(Option<String>, BTreeMap<Timeline, usize>)>,
-    /// The current branch has been read up to here.
+    /// The read position in the current branch.
     reached: Option<Point>,
-    /// The changes after `reached`, and the point at which to continue after them.
+    /// The open change stream starting at `reached`, and the point from which to resume when it ends.
     reading: Option<(Changes<'a>, Point)>,
     pending: VecDeque<WalkItem>,
 }
 
 impl Archive {
-    /// The selected changes of the wanted timelines, oldest first.
+    /// Streams the matching changes of the selected timelines, oldest first.
     pub async fn walk<'a>(
         &'a self,
         is_wanted: impl Fn(Timeline) -> bool,
@@ -109,7 +109,7 @@ impl Archive {
         })
     }
 
-    /// Ranks a timeline. The less of the query it covers, the higher its rank.
+    /// Ranks a timeline by the number of its excluded prefixes that overlap the query. Lower ranks are preferred.
     async fn rank(&self, timeline: Timeline, query: &Query) -> Result<usize, CommandError> {
         if self.is_locked(timeline).await {
             return Ok(usize::MAX);
@@ -122,7 +122,7 @@ impl Archive {
 }
 
 impl Walk<'_> {
-    /// The next element; `None` at the end.
+    /// Returns the next item, or `None` at the end of the walk.
     pub async fn next(&mut self) -> Result<Option<WalkItem>, CommandError> {
         while self.pending.is_empty() && !self.branches.is_empty() {
             if self.reading.is_none() {
@@ -194,7 +194,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Describes the changes between two points, which cannot be read, if any of them are wanted.
+    /// Returns a notice about the unreadable changes between two points, if any of them were requested.
     fn missing(&self, after: Point, until: Point) -> Option<String> {
         let is_wanted = self.window.overlaps(after, until) && self.window.begins_before(until);
         (is_wanted && after.position() < until.position()).then(|| match self.archive.damage() {
@@ -204,7 +204,7 @@ impl Walk<'_> {
         })
     }
 
-    /// The part of a span that the window needs: after the first point, up to the second.
+    /// Clips a span to the window. The start is exclusive and the end is inclusive.
     async fn narrow(&self, first: Point, last: Point) -> Result<(Point, Point), CommandError> {
         let scope = Scope {
             timeline: Some(first.timeline.number),
@@ -274,7 +274,7 @@ impl Window {
     }
 }
 
-/// The first restorable stretch of one timeline after `reached`. It ends where a timeline of lower rank begins.
+/// Returns the next restorable span of one timeline after `reached`, ending where a lower-ranked timeline begins.
 fn next_span(
     intervals: &[Interval],
     ranks: &BTreeMap<Timeline, usize>,

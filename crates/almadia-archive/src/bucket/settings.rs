@@ -25,7 +25,7 @@ const LOGINS: [&[Setting]; 5] = [
     &[Setting::MetadataEndpoint],
 ];
 
-/// The settings for the bucket with this name.
+/// Builds the client configuration for the given bucket.
 pub(super) fn for_bucket(name: &str) -> Result<AmazonS3Builder, CommandError> {
     let settings = from_environment()?.with_bucket_name(name);
     let value = |setting| settings.get_config_value(&setting);
@@ -45,7 +45,7 @@ pub(super) fn for_bucket(name: &str) -> Result<AmazonS3Builder, CommandError> {
     Ok(settings.with_config(Setting::S3Endpoint, endpoint))
 }
 
-/// The endpoint with the bucket in front of its host, unless it names the bucket already.
+/// Prepends the bucket name to the endpoint's host, unless the endpoint already includes it.
 fn virtual_endpoint(endpoint: &str, bucket: &str) -> Option<String> {
     let mut url = Url::parse(endpoint).ok()?;
     let is_in_path = url.path().trim_end_matches('/').ends_with(&format!("/{bucket}"));

@@ -1,4 +1,4 @@
-//! Merges the kept events with the revisions, after the journal has dropped unarchived events.
+//! Merges retained journal events with revisions after the journal has dropped unarchived events.
 
 use std::collections::VecDeque;
 
@@ -11,8 +11,8 @@ const PART_EVENTS_MAX: usize = 4096;
 
 /// The events after the end of the archive, with a placeholder for each dropped one.
 ///
-/// A placeholder has the earliest revision and time that its event can have had. Every point that may lack an event is
-/// therefore after a placeholder.
+/// A placeholder has the earliest possible revision and time of the dropped event, so it precedes every point that may
+/// be missing that event.
 pub(super) struct EventBacklog {
     kept: VecDeque<JournalEvent>,
     /// The placeholder for the next event, used unless the journal still has that event.
@@ -20,8 +20,8 @@ pub(super) struct EventBacklog {
 }
 
 impl EventBacklog {
-    /// `None` if the journal may have dropped more than leases and compactions. It drops its other events oldest first,
-    /// so one of them that is not after the next event proves that none is missing.
+    /// Returns `None` if events other than lease and compaction events may have been dropped. Those are dropped oldest
+    /// first, so none is missing if the journal retains one at or before the next sequence number.
     pub(super) fn after(end: Mark, mut journal: Vec<JournalEvent>) -> Option<Self> {
         let sequence = end.position.sequence + 1;
         let is_audited =
@@ -38,7 +38,7 @@ impl EventBacklog {
         })
     }
 
-    /// Takes the first part out of a response without events, and adds its events. Also returns whether it is the last.
+    /// Splits the next part off an event-free response and merges in its events. The flag is true for the last part.
     pub(super) fn take_part(&mut self, response: &mut ChangesResponse) -> (ChangesResponse, bool) {
         let complete = response.position.unwrap_or_default().revision;
         let events = Vec::from_iter(std::iter::from_fn(|| self.take_event(complete)).take(PART_EVENTS_MAX));

@@ -1,4 +1,4 @@
-//! Reads the cluster's changes into a bounded queue, from whichever member works.
+//! Reads the cluster's changes from any available member into a bounded queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,14 +30,14 @@ const CLOCK_STEP_MAX_MS: u64 = 5000;
 /// The changes of one response.
 pub(super) struct Batch {
     pub records: Records,
-    /// The memory of `records`.
+    /// Memory used by `records`.
     pub bytes: usize,
     pub end: Mark,
     pub witness: Witness,
     pub clock_step_ms: u64,
 }
 
-/// Batches, each with its share of the queue's memory.
+/// A queue of batches, each holding a semaphore permit for its memory.
 pub(super) type Queue = mpsc::UnboundedReceiver<(Batch, OwnedSemaphorePermit)>;
 
 pub(super) struct Feed<'a> {
@@ -52,7 +52,7 @@ pub(super) struct Feed<'a> {
 }
 
 impl<'a> Feed<'a> {
-    /// A feed of the changes after the last stored chunk.
+    /// Creates a feed that starts after the last stored chunk.
     pub(super) fn after(job: &'a Job<'a>, progress: &'a Progress) -> (Self, Queue) {
         let head = *progress.stored.borrow();
         let (tx, rx) = mpsc::unbounded_channel();
@@ -68,7 +68,7 @@ impl<'a> Feed<'a> {
         (feed, rx)
     }
 
-    /// Reads until the history is discontinued, and returns the reason. It can be cancelled without losing a change.
+    /// Reads until the history cannot be continued, and returns the reason. This method is cancel safe.
     pub(super) async fn follow(&mut self) -> String {
         let mut stall_max = Backoff::new(STALL_MIN, STALL_MAX);
         loop {
@@ -179,7 +179,7 @@ impl<'a> Feed<'a> {
 }
 
 impl Batch {
-    /// The part of a response that comes after `start`.
+    /// Builds a batch from the part of a response after `start`.
     fn of(response: ChangesResponse, start: Mark, mut witness: Witness) -> Self {
         let (mut end, mut records) = (start, Records::default());
         advance(&mut end, &mut witness, &response);
@@ -201,7 +201,7 @@ impl Batch {
     }
 }
 
-/// An import cannot be replayed, so the timeline ends before it. Returns whether there was one.
+/// Truncates a response before the first import, which cannot be replayed. Returns true if an import was found.
 fn cut_at_import(response: &mut ChangesResponse, start: Mark) -> bool {
     let is_import = |event: &almadia_proto::almadia_v1::JournalEvent| event.kind() == EventKind::Import;
     let Some(at) = response.events.iter().position(is_import) else {
@@ -312,7 +312,7 @@ mod tests {
         assert_eq!([witness(3), witness(4), witness(5)], [(5, 50), (5, 50), (6, 51)]);
     }
 
-    /// A clock that jumps by a year does not age the archive.
+    /// A one-year clock jump does not cause archived objects to expire.
     #[test]
     fn cluster_time_jump_advances_retention_clock_by_one_step() {
         let before = first(response(vec![], vec![], (1, 0, 1000)));

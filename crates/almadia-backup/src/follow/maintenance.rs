@@ -1,6 +1,6 @@
 //! Lists the archive periodically, takes a snapshot when one is due, and deletes objects.
 //!
-//! Every decision follows from the listing, so the upkeep also cleans up after a killed job and beside a second one.
+//! Decisions depend only on the listing, so maintenance also works after a crash or alongside a second job.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -15,14 +15,14 @@ use tokio::time::{Instant, sleep};
 use super::monitor::Operation;
 use super::{Job, Progress, RETRY_PAUSE, snapshot};
 
-/// The longest interval between two listings.
+/// Maximum interval between archive listings.
 const ROUND_MAX: Duration = Duration::from_secs(30);
 
-/// A snapshot is due when the chunks since the last one are larger than both that snapshot and this. That bounds the time
-/// of a restore.
+/// A snapshot is due when the chunks since the last snapshot exceed both its size and this threshold. This bounds the
+/// restore time.
 const CHAIN_BYTES_MIN: u64 = 256 << 20;
 
-/// The pause after a failed snapshot doubles up to this, because each attempt costs a member a checkpoint.
+/// Maximum backoff after a failed snapshot. The delay doubles, because each attempt forces a member to checkpoint.
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// Maximum number of deletions per round, so that snapshots are not delayed.
@@ -31,7 +31,7 @@ const DELETIONS_MAX: usize = 1000;
 struct ArchiveMaintenance<'a> {
     job: &'a Job<'a>,
     progress: &'a Progress,
-    /// The chunks that were covered at the last listing. Waiting a round lets readers finish with them.
+    /// Chunks that were redundant at the last listing. Deletion is delayed by one round so that readers can finish.
     covered: BTreeSet<Chunk>,
     snapshot_backoff: Backoff,
     next_snapshot_at: Instant,
@@ -61,7 +61,7 @@ pub(super) async fn run(job: &Job<'_>, progress: &Progress) -> Infallible {
     }
 }
 
-/// Deletes the covered chunks at once.
+/// Immediately deletes the chunks that are covered by other chunks.
 pub(super) async fn delete_covered(job: &Job<'_>) -> Result<(), CommandError> {
     let covered = Catalog::load(&job.folder).await?.covered();
     delete(job, covered.iter().map(Chunk::name)).await

@@ -1,8 +1,8 @@
 //! Archives every change of a cluster: `almadia backup follow`.
 //!
-//! Three activities share one thread. The [feed](feed) reads changes from a member into a bounded queue, the
-//! [writer](writer) stores them as chunks, and the [upkeep](maintenance) takes snapshots and deletes what is no longer needed.
-//! The job keeps no state of its own: after a restart, the names of the archive's objects tell where to continue.
+//! Three tasks share one thread. The [feed](feed) reads changes from a member into a bounded queue, the
+//! [writer](writer) stores them as chunks, and [maintenance](maintenance) takes snapshots and deletes obsolete objects.
+//! The job is stateless: after a restart, it derives the resume position from the archive's object names.
 
 mod backlog;
 mod feed;
@@ -42,16 +42,16 @@ use crate::download::DownloadArguments;
 /// Delay before retrying a failed operation. The job retries indefinitely.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long the S3 client retries a request by itself. Its pauses grow, which would delay the recovery from an outage.
+/// Time limit for the S3 client's internal retries, whose growing backoff would delay recovery from an outage.
 const REQUEST_RETRY_MAX: Duration = Duration::from_secs(2);
 
 const SNAPSHOT_INTERVAL_DEFAULT_MS: u64 = 6 * 3_600_000;
 const SNAPSHOT_INTERVAL_MIN_MS: u64 = 1000;
 
-/// After a signal: the time to read the last changes, and again to finish the first snapshot.
+/// Timeout for each shutdown step: reading the remaining changes, and finishing the first snapshot.
 const STOP_STEP_MAX: Duration = Duration::from_secs(4);
 
-/// After a signal, the job exits within this time, which is less than the 30 s that Kubernetes allows by default.
+/// Overall shutdown timeout, below Kubernetes' default grace period of 30 s.
 const STOP_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
@@ -108,11 +108,11 @@ struct Job<'a> {
 struct Progress {
     /// The last chunk that this job has stored, or resumed from.
     stored: watch::Sender<Chunk>,
-    /// Whether a snapshot and an unbroken chain lead to `stored`.
+    /// Whether `stored` can be restored from a snapshot and a contiguous chain of chunks.
     is_restorable: watch::Sender<bool>,
     /// The archive's retention clock at the last listing. Another job may have advanced it.
     listed_clock_ms: Cell<u64>,
-    /// The last event that the journal dropped before this job read it. Only a later snapshot has the exact leases.
+    /// Sequence number of the last event dropped before it was archived. Only later snapshots have exact lease state.
     dropped_sequence: Cell<u64>,
 }
 
@@ -171,7 +171,7 @@ impl<'a> Job<'a> {
         Ok(job)
     }
 
-    /// Extends one timeline after the other.
+    /// Archives changes, starting a new timeline whenever the current one ends.
     async fn follow(&self, stop: &watch::Sender<bool>) -> Result<(), CommandError> {
         let mut ended = None;
         loop {
@@ -191,7 +191,7 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// Stores changes until the timeline cannot be continued, or with `None` until a signal arrives.
+    /// Archives changes until the timeline cannot be continued. Returns `None` if stopped by a signal.
     async fn extend(&self, progress: &Progress, stop: &watch::Sender<bool>) -> Option<EndedTimeline> {
         let head = *progress.stored.borrow();
         let (mut feed, queue) = Feed::after(self, progress);

@@ -17,13 +17,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::RETRY_PAUSE;
 
-/// A failure that persists is logged again after this time.
+/// Interval between repeated log messages for a persistent failure.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum number of concurrent metrics connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 16;
 
-/// A connection to the metrics address is closed after this time.
+/// Maximum lifetime of a metrics connection.
 const CONNECTION_MAX: Duration = Duration::from_secs(5);
 
 /// An operation whose failures are tracked.
@@ -61,11 +61,11 @@ metrics! {
 /// Tracks the job's health. It never uses the local wall clock, which may differ from the cluster's.
 pub(super) struct Monitor {
     metrics: FollowMetrics,
-    /// A cluster time, and when it was read.
+    /// The last observed cluster time, and when it was observed.
     cluster_time: Cell<(Duration, Instant)>,
-    /// The age of the newest restorable point, and when it had that age.
+    /// The age of the newest restorable point, and when it was measured.
     lag: Cell<(Duration, Instant)>,
-    /// For each operation that is failing, when that was last logged.
+    /// The time of the last log message for each failing operation.
     logged_at: [Cell<Option<Instant>>; 4],
 }
 

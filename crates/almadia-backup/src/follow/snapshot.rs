@@ -1,4 +1,4 @@
-//! Adds a snapshot to the timeline, while the changes keep being stored.
+//! Adds a snapshot to the timeline while archiving continues.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -20,7 +20,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(120);
 /// Timeout for the cluster time to advance after a snapshot.
 const CLOCK_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// A snapshot whose log time is older than this was taken of an idle cluster.
+/// The cluster is considered idle if a snapshot's log time is older than this.
 const IDLE_MS: u64 = 2000;
 
 /// Maximum number of bytes to buffer for the manifest, over twice its maximum size. Beyond that the snapshot is

@@ -24,10 +24,10 @@ const ATTEMPT_MAX: Duration = Duration::from_millis(2500);
 /// Timeout between the responses of a stream that only re-reads history.
 const REREAD_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// A part of the error with which a member ends a stream that would skip an event.
+/// Substring of the error that a member returns when a requested journal event has been dropped.
 const DROPPED_EVENTS: &str = "the journal no longer has all events";
 
-/// The members of the cluster.
+/// A client for the History service of the archived cluster.
 pub(super) struct Source {
     cluster: RefCell<Rc<Cluster>>,
     excluded: Vec<Bytes>,
@@ -36,9 +36,9 @@ pub(super) struct Source {
 /// Why the history cannot be read.
 #[derive(Debug)]
 pub(super) enum SourceError {
-    /// The cluster no longer has the changes that follow the archive, for this reason.
+    /// The cluster no longer has the changes needed to continue the archive. Contains the reason.
     Discontinued(String),
-    /// Another attempt may succeed.
+    /// A retryable failure.
     Failed(CommandError),
 }
 
@@ -66,7 +66,7 @@ impl From<CommandError> for SourceError {
 }
 
 impl SourceError {
-    /// Whether the journal lacks a requested event. The revisions may still be there.
+    /// Whether the journal has dropped a requested event. The revisions may still be available.
     pub(super) fn has_dropped_events(&self) -> bool {
         matches!(self, Self::Discontinued(reason) if reason.contains(DROPPED_EVENTS))
     }
@@ -92,12 +92,12 @@ impl Source {
         self.cluster.replace(Rc::new(cluster.at(addresses)));
     }
 
-    /// The cluster's identity, version, revision and time.
+    /// Fetches the cluster's identity, version, revision and time.
     pub(super) async fn status(&self) -> Result<RevisionAtResponse, CommandError> {
         status(&self.cluster()).await
     }
 
-    /// The changes after a position, with values. With `follow` the stream never ends.
+    /// Streams the changes after a position, including values. If `follow` is set, the stream never ends.
     pub(super) async fn changes(
         &self,
         cluster_id: u64,
@@ -132,7 +132,7 @@ impl Source {
         self.open(cluster_id, message).await
     }
 
-    /// All events that the journal has kept, which bounds their size, and the revision up to which they were read.
+    /// Fetches all events in the journal, whose size is bounded, and the revision up to which they were read.
     pub(super) async fn journal(&self, cluster_id: u64) -> Result<(Vec<JournalEvent>, i64), SourceError> {
         let revision = self.status().await?.current_revision;
         let message = message!(ChangesRequest {
@@ -148,7 +148,7 @@ impl Source {
         Ok((events, revision))
     }
 
-    /// Where a timeline starts: after this revision, and after the events that follow it up to `sequence`.
+    /// Returns the start of a timeline that begins after `revision` and the subsequent events up to `sequence`.
     pub(super) async fn start_at(
         &self,
         cluster_id: u64,
@@ -159,7 +159,7 @@ impl Source {
             .await
     }
 
-    /// Checks that the cluster's history up to a mark is the archived one.
+    /// Checks that the cluster's history up to `end` matches the archive.
     pub(super) async fn check(
         &self,
         cluster_id: u64,
@@ -180,8 +180,8 @@ impl Source {
         require_same(found == witness && position.revision >= last && position.sequence >= sequence)
     }
 
-    /// Checks the history by timestamps when the witness was dropped or depends on other excluded prefixes. A cluster
-    /// that was rolled back has written the same positions at later times.
+    /// Checks the history by timestamps when the witness was dropped or depends on different excluded prefixes. A
+    /// cluster that was rolled back has written the same positions at later times.
     pub(super) async fn check_times(
         &self,
         cluster_id: u64,
@@ -213,7 +213,7 @@ impl Source {
         read.await.unwrap_or(0)
     }
 
-    /// Reads revisions without their values, and events. From sequence 0, dropped events are not an error.
+    /// Re-reads events and revisions, omitting values. Dropped events are tolerated when starting at sequence 0.
     async fn reread(
         &self,
         cluster_id: u64,
@@ -264,7 +264,7 @@ impl Source {
 }
 
 impl ChangeStream {
-    /// The next response; `None` at the end.
+    /// Returns the next response, or `None` at the end of the stream.
     pub(super) async fn next(
         &mut self,
         silence_max: Duration,
@@ -306,7 +306,7 @@ pub(super) async fn status(cluster: &Cluster) -> Result<RevisionAtResponse, Comm
     Ok(cluster.call(RetryPolicy::Freely, call).await?.into_inner())
 }
 
-/// Moves a mark and its witness past a response. Neither goes back: a resumed stream repeats an unfinished revision.
+/// Advances a mark and its witness past a response, monotonically, since a resumed stream repeats a partial revision.
 pub(super) fn advance(mark: &mut Mark, witness: &mut Witness, response: &ChangesResponse) {
     let (revision, event) = (response.revisions.last(), response.events.last());
     let told = response.position.unwrap_or_default();

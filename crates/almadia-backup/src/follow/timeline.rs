@@ -28,14 +28,14 @@ pub(super) struct EndedTimeline {
     pub reason: String,
 }
 
-/// Why no timeline was opened.
+/// An error opening a timeline.
 enum OpenError {
-    /// The job must not write here.
+    /// The job must not write to this location.
     Refused(CommandError),
     Failed(Operation, CommandError),
 }
 
-/// Waits for the cluster and the location. At the job's start, a wrong bucket, password or permission is an error.
+/// Opens a timeline, waiting for the cluster and storage. At startup, a wrong bucket, password or permission is fatal.
 pub(super) async fn open(job: &Job<'_>, ended: Option<&EndedTimeline>) -> Result<Progress, CommandError> {
     loop {
         match try_open(job, ended).await {
@@ -111,7 +111,7 @@ async fn try_open(job: &Job<'_>, ended: Option<&EndedTimeline>) -> Result<Progre
     Ok(begin(job, &catalog, head, "starting a new timeline"))
 }
 
-/// Separates the reason why the history is discontinued from a failure.
+/// Maps a history discontinuity to the inner error, and any other failure to the outer error.
 fn continuation<T>(outcome: Result<T, SourceError>) -> Result<Result<T, String>, OpenError> {
     match outcome {
         Ok(value) => Ok(Ok(value)),
@@ -120,7 +120,7 @@ fn continuation<T>(outcome: Result<T, SourceError>) -> Result<Result<T, String>,
     }
 }
 
-/// The start of a timeline that continues one with other settings.
+/// Returns the start of a timeline that continues from `old` after a settings change.
 async fn start_after(job: &Job<'_>, old: &Chunk) -> Result<(Mark, Witness), SourceError> {
     let (cluster_id, end) = (old.timeline.cluster_id, Point::at(old.timeline, old.end));
     job.source.check_times(cluster_id, old.end, old.witness).await?;
@@ -199,7 +199,7 @@ fn new_timeline(job: &Job<'_>, catalog: &Catalog, status: &RevisionAtResponse) -
     }
 }
 
-/// Protects an archive from an unrelated cluster, whose data a restore would pick, and from a forgotten recipient.
+/// Rejects archiving an unrelated cluster, whose data a restore would select, or accidentally disabling encryption.
 fn check_location(job: &Job<'_>, catalog: &Catalog, new: Timeline) -> Result<(), CommandError> {
     let (timelines, location) = (catalog.timelines(), &job.location);
     let Some(last) = timelines.last() else {

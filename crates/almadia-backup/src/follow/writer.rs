@@ -1,7 +1,7 @@
 //! Stores the queued changes every second, and merges the resulting small chunks into large ones.
 //!
-//! A job with only a public key cannot read its chunks back. It therefore keeps the changes in memory until they are in a
-//! final chunk, and merges by storing a chunk that covers earlier ones. The upkeep deletes the covered chunks.
+//! A job with only a public key cannot read its chunks back. It therefore keeps the changes in memory until they are in
+//! a final chunk, and merges by storing a chunk that covers earlier ones. Maintenance deletes the covered chunks.
 
 use std::time::Duration;
 
@@ -13,24 +13,24 @@ use super::feed::{Batch, Queue};
 use super::monitor::Operation;
 use super::{Job, Progress, RETRY_PAUSE};
 
-/// The interval between two chunks while there are changes. Together with the upload, it bounds the loss in a disaster.
+/// Interval between chunks while there are changes. Together with the upload time, it bounds the data loss window.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of flush intervals between chunks while idle. These chunks record the passage of time.
 const IDLE_INTERVALS: u64 = 4;
 
-/// A chunk is final once its changes take this much memory, or span this much time.
+/// Memory size and time span at which a chunk becomes final and is no longer merged.
 const FINAL_BYTES: usize = 16 << 20;
 const FINAL_SPAN_MS: u64 = 3_600_000;
 
-/// The changes of a single interval are final from this size on, so that a busy cluster's changes are stored only once.
+/// Size at which a single flush interval's chunk becomes final, so that a busy cluster's changes are stored only once.
 const UNMERGED_BYTES: usize = FINAL_BYTES / 4;
 
 /// Number of chunks of one level that are merged into one of the next level.
 const MERGED_COUNT: usize = 60;
 
-/// A chunk is sent again if it is not stored within this time, plus its transfer at this rate. The S3 client would wait
-/// minutes on a connection that has silently broken.
+/// Base upload timeout, and the transfer rate used to extend it by chunk size. Timed-out uploads are retried, because
+/// the S3 client would wait for minutes on a dead connection.
 const STORE_TIMEOUT_MIN: Duration = Duration::from_secs(15);
 const STORE_BYTES_PER_SECOND_MIN: u64 = 32 << 10;
 
@@ -41,7 +41,7 @@ pub(super) struct Writer<'a> {
     records: Vec<Records>,
     bytes: usize,
     span_ms: u64,
-    /// The stored chunks with those changes, oldest first.
+    /// The stored intermediate chunks that contain `records`, oldest first.
     parts: Vec<Part>,
     /// The changes that are not stored yet.
     unstored: Part,
@@ -49,7 +49,7 @@ pub(super) struct Writer<'a> {
     head: Chunk,
 }
 
-/// The beginning of a chunk that is not final.
+/// The start position of an intermediate chunk, which will be merged later.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Part {
     /// The number of merges that produced the chunk.
@@ -74,7 +74,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Returns when the queue is closed and all its changes are stored.
+    /// Runs until the queue is closed and all its changes are stored.
     pub(super) async fn run(mut self, mut queue: Queue) {
         let (mut deadline, mut idle_count) = (Instant::now() + FLUSH_INTERVAL, 0);
         while self.collect(&mut queue, deadline).await {
@@ -179,7 +179,7 @@ impl Part {
     }
 }
 
-/// Adds a part, and returns it; or the merged part that replaces it together with the parts before it.
+/// Appends an intermediate chunk, merges any full levels, and returns the resulting last chunk.
 fn merge(parts: &mut Vec<Part>, mut part: Part) -> Part {
     while let Some(at) = parts.len().checked_sub(MERGED_COUNT - 1)
         && parts[at].level == part.level

@@ -1,4 +1,4 @@
-//! Puts a restored data directory in place with one rename.
+//! Moves a restored data directory into place with an atomic rename.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use almadia_archive::{cannot_use, sync_directory};
 use almadia_client::error::CommandError;
 
-/// The directory to replace: the target if `directory` is a symbolic link. A mount point is rejected now, rather than after the
-/// whole backup has been written to the file system of its parent.
+/// Resolves the directory to replace, following symbolic links. Rejects a mount point up front, rather than after the
+/// whole backup has been written to the parent file system.
 pub(super) fn resolve(directory: &Path) -> Result<PathBuf, CommandError> {
     // With a trailing slash, the path would name the link's target.
     let directory = match directory.components().as_path().is_symlink() {

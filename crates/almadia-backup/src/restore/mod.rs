@@ -114,7 +114,7 @@ async fn restore_place(
     Ok(restore_whole(&arguments.snapshot, directory, restore).await?.0)
 }
 
-/// The point of the archive to restore; `None` if no point is requested, and a single backup is the newest state.
+/// Selects the archive point to restore. Returns `None` if none was requested and a standalone backup is the newest.
 async fn choose_point(
     place: &BackupLocation,
     arguments: &Arguments,
@@ -163,8 +163,8 @@ async fn restore_point(
     Ok(report)
 }
 
-/// `restore` receives the arguments with a temporary data directory, and a directory for its own temporary files. It
-/// returns the JSON of `snapshot restore`, and a result that is passed on.
+/// Restores atomically. The `restore` callback receives arguments that point to a temporary data directory, and a
+/// scratch directory. It returns the `snapshot restore` JSON and a value that is passed through to the caller.
 async fn restore_whole<T>(
     snapshot: &RestoreArguments,
     directory: &Path,

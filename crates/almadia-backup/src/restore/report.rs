@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 /// Maximum number of auth changes to list. Further ones are only counted.
 const LISTED_CHANGES_MAX: usize = 20;
 
-/// The changes to access control that the archive has after a point.
+/// The archived auth changes after the restore point.
 #[derive(Default)]
 struct LaterChanges {
     listed: Vec<JournalEvent>,
@@ -22,7 +22,7 @@ struct LaterChanges {
     unread: Option<String>,
 }
 
-/// The report of any restore. `json` is that of `snapshot restore`.
+/// Builds the report common to all restores. `json` is the output of `snapshot restore`.
 pub(super) fn of_cluster(mut json: Value, identity: &Identity, directory: &str) -> Report {
     let entry = |member: &InitialMember| format!("{}={}", member.name, member.peer_urls.join(","));
     let members = match &Vec::from_iter(identity.initial.iter().map(entry))[..] {
@@ -51,7 +51,7 @@ pub(super) fn of_cluster(mut json: Value, identity: &Identity, directory: &str) 
     Report::new(lines.map(|line| without_controls(&line) + "\n").concat(), json)
 }
 
-/// Adds the point of an archive, and prints what did not prevent the restore but needs attention.
+/// Adds the restored archive point to the report, and prints any warnings.
 pub(super) async fn add_point(
     report: &mut Report,
     archive: &Archive,

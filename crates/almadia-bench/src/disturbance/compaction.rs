@@ -11,7 +11,7 @@ pub struct Compaction {
 }
 
 impl Compaction {
-    /// Compacts `revisions` revisions and those that the clients write before.
+    /// Creates a disturbance that compacts `revisions` revisions, plus those that clients write before it starts.
     pub fn new(revisions: u64) -> Self {
         Self { revisions }
     }

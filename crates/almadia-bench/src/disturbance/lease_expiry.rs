@@ -17,16 +17,16 @@ use almadia_client::output::tell;
 const PASS_CLIENTS: usize = 64;
 /// The time to live of the leases that do not expire.
 const LASTING_TTL_SECONDS: u64 = 3600;
-/// Leases per second that every server can grant, attach and renew.
+/// A conservative estimate of how many leases per second a server can grant, attach and renew.
 const PASSES_PER_SECOND: u64 = 1_500;
 /// Polling interval for lease expiry.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Makes leases expire.
+/// A disturbance that expires many leases at once.
 pub struct LeaseExpiry {
-    /// Leases that do not expire.
+    /// Number of leases that do not expire.
     lasting: u64,
-    /// Leases that expire in each round.
+    /// Number of leases that expire in each round.
     due: u64,
     /// The first lease ID; the leases that do not expire come first, then those of each round.
     first: u64,
@@ -35,7 +35,7 @@ pub struct LeaseExpiry {
 }
 
 impl LeaseExpiry {
-    /// Lets `due` of `leases` leases expire together. `seed` makes their IDs differ from those of an earlier run.
+    /// Creates a disturbance in which `due` of `leases` leases expire together. `seed` makes the IDs unique per run.
     pub fn new(leases: u64, due: u64, seed: u64) -> Self {
         Self {
             lasting: leases - due,
@@ -113,13 +113,13 @@ impl DisturbanceDriver for LeaseExpiry {
     }
 }
 
-/// A time to live that covers granting, attaching and renewing all leases, and then measuring writes for `quiet`.
+/// Returns a TTL long enough to grant, attach and renew all leases, and then measure writes for `quiet`.
 fn ttl_seconds(quiet: Duration, due: u64) -> u64 {
     let until_renewed = 4 + due / PASSES_PER_SECOND;
     (quiet.as_secs() + 3).max(until_renewed)
 }
 
-/// Applies an action to `count` leases; returns the longest time to live in the responses.
+/// Applies an action to `count` leases, and returns the largest TTL in the responses.
 fn pass(
     action: Action,
     first: u64,

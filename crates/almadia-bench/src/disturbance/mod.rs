@@ -1,8 +1,8 @@
 //! Measures how much a disturbance delays writes.
 //!
-//! A `DisturbanceDriver` sets up, then clients write continuously. After a baseline period, the disturbance runs to completion.
-//! Calls are split into those before and during the disturbance. Only the clients' puts are measured; errors that the
-//! disturber detects are listed separately.
+//! A `DisturbanceDriver` sets up, then clients write continuously. After a baseline period, the disturbance runs to
+//! completion. Calls are split into those before and during the disturbance. Only the clients' puts are measured;
+//! errors that the driver detects are listed separately.
 
 mod compaction;
 mod lease_expiry;
@@ -56,7 +56,7 @@ impl Disturbance {
         }
     }
 
-    /// The disturber for one cluster and all rounds. `seed` differs from run to run.
+    /// Creates the driver that runs all rounds against one cluster. `seed` must differ between runs.
     pub fn of(self, flags: &SingleFlags, seed: u64) -> Box<dyn DisturbanceDriver> {
         match self {
             Self::Compaction => Box::new(compaction::Compaction::new(flags.revisions)),
@@ -69,17 +69,17 @@ impl Disturbance {
     }
 }
 
-/// Disturbs one cluster.
+/// Runs a disturbance against one cluster.
 pub trait DisturbanceDriver {
     /// Performs setup before the writes begin.
     fn prepare(&mut self, course: &DisturbanceRun<'_>) -> Result<(), CommandError>;
-    /// The start time, if `prepare` has fixed it.
+    /// Returns the start time, if `prepare` has scheduled one.
     fn begins_at(&self) -> Option<Instant> {
         None
     }
     /// Runs the disturbance to completion.
     fn disturb(&mut self, course: &DisturbanceRun<'_>) -> Result<DisturbanceResult, CommandError>;
-    /// Removes the data that the disturber created, after the last round.
+    /// Removes the data that the driver created, after the last round.
     fn clean_up(&mut self, _target: &Target, _places: &[Address]) -> Result<(), CommandError> {
         Ok(())
     }
@@ -127,7 +127,7 @@ pub struct DisturbanceRun<'a> {
     pub spec: Spec,
     /// The number of writing clients.
     pub clients: usize,
-    /// Writes per second; `None` is the closed loop.
+    /// Writes per second, or `None` for closed-loop load.
     pub rate: Option<f64>,
     /// Warm-up time before the measurement.
     pub warm_up: Duration,
@@ -190,7 +190,7 @@ impl DisturbanceRun<'_> {
         })
     }
 
-    /// Writes revisions of the benchmark's keys, so that there is a history.
+    /// Builds up revision history by writing the benchmark's keys.
     fn write_history(&self, revisions: u64) -> Result<(), CommandError> {
         tell(format_args!(
             "{}: writing {revisions} revisions",
@@ -212,7 +212,7 @@ impl DisturbanceRun<'_> {
     }
 }
 
-/// The writes of one phase.
+/// Write statistics for one phase.
 #[derive(Clone, Debug)]
 pub struct Phase {
     /// Number of writes acknowledged during the phase.
@@ -236,9 +236,9 @@ pub struct Outcome {
     pub done_after: Option<Duration>,
     /// CPU time of the load generator per write, in microseconds.
     pub generator_us: f64,
-    /// Failed writes, and errors that the disturber found.
+    /// Counts of failed writes and of errors detected by the disturbance driver.
     pub failures: BTreeMap<String, u64>,
-    /// The disturber found an error.
+    /// Whether the disturbance driver detected an error.
     pub is_wrong: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Makes a watcher that is far behind read history while clients write.
+//! Runs a lagging watcher that catches up on history while clients write.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ pub struct SlowWatcher {
 }
 
 impl SlowWatcher {
-    /// Begins `behind` revisions behind, plus those that the clients write before.
+    /// Creates a watcher that lags by `behind` revisions, plus those that clients write before it starts.
     pub fn new(behind: u64) -> Self {
         let start_revision = 0;
         Self {

@@ -71,7 +71,7 @@ impl Cell {
         }
     }
 
-    /// Whether nothing was measured, or a disturber found an error.
+    /// Returns true if nothing was measured or a disturbance driver detected an error.
     pub fn is_wrong(&self) -> bool {
         let mut sides = self.sides.iter();
         sides.any(|side| side.is_wrong || side.figures[0].unwrap_or(0.0) == 0.0)
@@ -132,7 +132,7 @@ fn medians(each: &[MetricValues]) -> MetricValues {
     std::array::from_fn(|at| median(each.iter().filter_map(|figures| figures[at])))
 }
 
-/// All disturbances as one table.
+/// Formats all disturbances as one table.
 pub fn table(cells: &[Cell]) -> String {
     let mut header = vec!["disturbance", "clients", "side"];
     header.extend(FIGURES.map(|(title, _)| title));
@@ -178,7 +178,7 @@ fn row(
     row
 }
 
-/// The errors, one line for each reason; empty without errors.
+/// Formats the errors, one line per reason. Returns an empty string if there are none.
 pub fn failures(cells: &[Cell]) -> String {
     let mut text = String::new();
     for cell in cells {
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn disturber_errors_fail_the_run() {
+    fn disturbance_driver_errors_fail_the_run() {
         let cell = Cell::new("x".to_owned(), 1, vec![("a".to_owned(), vec![outcome(1, true)])]);
         assert!(cell.is_wrong());
         assert!(Cell::new("x".to_owned(), 1, vec![("a".to_owned(), Vec::new())]).is_wrong());

@@ -13,11 +13,11 @@ use super::method::{Method, OpenStream, Style, split_message};
 #[doc(hidden)]
 pub use self::CallEvent as Finished;
 
-/// Our receive window: as wide as HTTP/2 allows.
+/// The local receive window, set to the HTTP/2 maximum.
 const WINDOW_BYTES_MAX: u32 = (1 << 31) - 1;
 /// The window both sides start with (RFC 9113, section 6.9.2).
 const WINDOW_BYTES_INITIAL: i64 = 65_535;
-/// After this many received bytes the connection's window is opened again.
+/// Number of received bytes after which the connection's receive window is replenished.
 const WINDOW_BYTES_REFILL: u32 = 1 << 29;
 /// The largest payload of a DATA frame that every server must accept.
 const DATA_BYTES_MAX: usize = 16_384;
@@ -40,7 +40,7 @@ pub enum ConnectionError {
 /// A finished call, or a message on a stream that stays open.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CallEvent {
-    /// The number given to `start`.
+    /// The client index passed to `start`.
     pub client: usize,
     /// The reason for a failure, which ends the stream. `None` if the call succeeded or a message arrived.
     pub failure: Option<String>,
@@ -55,7 +55,7 @@ impl std::fmt::Debug for Token {
     }
 }
 
-/// One connection. Invariant: stream `streams_base + 2 * i` has the call of client `streams[i]`.
+/// An HTTP/2 connection. Invariant: stream `streams_base + 2 * i` carries the call of client `streams[i]`.
 #[derive(Debug)]
 pub struct Connection {
     authority: String,
@@ -81,7 +81,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// A new connection for calls of clients `0..clients`; the preface is ready to be sent.
+    /// Creates a connection for clients `0..clients` and queues the preface.
     pub fn new(authority: &str, clients: usize) -> Self {
         let mut outgoing = frame::PREFACE.to_vec();
         let settings = [
@@ -117,7 +117,7 @@ impl Connection {
         self.token = token.map(|token| Token(token.to_owned()));
     }
 
-    /// The clients that wait for a response.
+    /// Returns the clients that are waiting for a response.
     pub fn waiting_clients(&self) -> impl Iterator<Item = usize> + '_ {
         let is_waiting = |client: &usize| self.open[*client].as_ref().is_none_or(|open| open.is_awaited);
         self.streams.iter().copied().flatten().filter(is_waiting)
@@ -129,8 +129,7 @@ impl Connection {
         self.outstanding < self.streams_max && bytes <= self.send_window && bytes <= self.stream_window
     }
 
-    /// Begins a call of `client`, or sends its next message if its stream is open already; the bytes leave with the next write of
-    /// `outgoing`.
+    /// Starts a call for `client`, or sends the next message on its open stream. The bytes are queued in `outgoing`.
     pub fn start(&mut self, client: usize, method: Method, message: &[u8]) {
         assert!(self.can_start(message.len()), "the caller has asked");
         if method.style != Style::Subscription {
@@ -192,7 +191,7 @@ impl Connection {
         into.append(&mut self.finished);
     }
 
-    /// Handles received bytes and returns how many it used; the rest is the beginning of a frame.
+    /// Processes received bytes and returns the number consumed. The remainder is an incomplete frame.
     pub fn receive(&mut self, bytes: &[u8]) -> Result<usize, ConnectionError> {
         let mut used = 0;
         while let Some(header) = FrameHeader::parse(&bytes[used..]) {

@@ -1,4 +1,4 @@
-//! Tests the HTTP/2 connection against hand-made server bytes.
+//! Tests the HTTP/2 connection against synthetic server frames.
 
 use proptest::prelude::*;
 
@@ -99,7 +99,7 @@ fn out_of_order_responses_reach_their_clients() {
     assert_eq!(connection.waiting_clients().count(), 0);
 }
 
-/// This includes an error that arrives in two parts.
+/// Also covers an error that arrives in two parts.
 #[test]
 fn errors_are_reported_with_status_code() {
     let mut connection = Connection::new("host:1", 1);
@@ -178,7 +178,7 @@ fn message(text: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The streams of all queued frames of a kind, and whether each frame ends its stream.
+/// Returns the stream ID and END_STREAM flag of each queued frame of the given type.
 fn sent(connection: &mut Connection, kind: u8) -> Vec<(u32, bool)> {
     let bytes = std::mem::take(connection.outgoing());
     let mut rest = bytes.strip_prefix(frame::PREFACE).unwrap_or(&bytes);
@@ -195,7 +195,7 @@ fn sent(connection: &mut Connection, kind: u8) -> Vec<(u32, bool)> {
 /// The calls of an exchange share one long-lived stream. If the server closes it, the pending call fails and the next
 /// one opens a new stream.
 #[test]
-fn exchange_reuses_its_stream() {
+fn bidirectional_calls_reuse_one_stream() {
     let mut connection = Connection::new("host:1", 1);
     for round in 0..3 {
         connection.start(0, EXCHANGE, b"ask");
@@ -223,9 +223,9 @@ fn exchange_reuses_its_stream() {
     assert_eq!(sent(&mut connection, frame::HEADERS), [(3, false)]);
 }
 
-/// This includes window changes from the server's settings and updates.
+/// Also covers window changes caused by SETTINGS and WINDOW_UPDATE frames.
 #[test]
-fn exchange_respects_stream_window() {
+fn bidirectional_calls_respect_stream_window() {
     let mut connection = Connection::new("host:1", 1);
     let mut settings = Vec::new();
     frame::write_settings(&mut settings, &[(frame::SETTING_INITIAL_WINDOW, 20)]);

@@ -24,15 +24,15 @@ pub const WINDOW_UPDATE: u8 = 8;
 /// The CONTINUATION frame type.
 pub const CONTINUATION: u8 = 9;
 
-/// The last frame of a stream's direction (DATA, HEADERS).
+/// Marks the sender's last frame on a stream (DATA, HEADERS).
 pub const END_STREAM: u8 = 0x1;
-/// The response to SETTINGS or PING.
+/// Acknowledges a SETTINGS or PING frame.
 pub const ACK: u8 = 0x1;
 /// The header block is complete (HEADERS, CONTINUATION).
 pub const END_HEADERS: u8 = 0x4;
 /// The payload begins with a padding length (DATA, HEADERS).
 pub const PADDED: u8 = 0x8;
-/// The header block has five bytes of priority before it (HEADERS).
+/// Five bytes of priority information precede the header block (HEADERS).
 pub const PRIORITY: u8 = 0x20;
 
 /// SETTINGS_HEADER_TABLE_SIZE.
@@ -44,7 +44,7 @@ pub const SETTING_STREAMS_MAX: u16 = 3;
 /// SETTINGS_INITIAL_WINDOW_SIZE.
 pub const SETTING_INITIAL_WINDOW: u16 = 4;
 
-/// The fixed first part of a frame.
+/// The fixed-size header of an HTTP/2 frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameHeader {
     /// Payload length in bytes, 24 bits.
@@ -53,7 +53,7 @@ pub struct FrameHeader {
     pub kind: u8,
     /// Flags; their meaning depends on the kind.
     pub flags: u8,
-    /// The stream, 0 for the connection.
+    /// The stream ID, or 0 for connection-level frames.
     pub stream: u32,
 }
 
@@ -105,7 +105,7 @@ pub fn write_window_update(out: &mut Vec<u8>, stream: u32, increment: u32) {
     out.extend_from_slice(&increment.to_be_bytes());
 }
 
-/// The settings in a SETTINGS payload; an incomplete last one is left out.
+/// Parses a SETTINGS payload, ignoring a truncated final entry.
 pub fn settings(payload: &[u8]) -> impl Iterator<Item = (u16, u32)> + '_ {
     payload.chunks_exact(6).map(|pair| {
         (
@@ -115,7 +115,7 @@ pub fn settings(payload: &[u8]) -> impl Iterator<Item = (u16, u32)> + '_ {
     })
 }
 
-/// The four bytes of a WINDOW_UPDATE, RST_STREAM or similar frame at `offset`; 0 when they are missing.
+/// Reads the 32-bit integer at `offset` in a frame payload, or returns 0 if the payload is too short.
 pub fn number_at(payload: &[u8], offset: usize) -> u32 {
     payload
         .get(offset..offset + 4)
@@ -123,7 +123,7 @@ pub fn number_at(payload: &[u8], offset: usize) -> u32 {
         .map_or(0, |bytes: [u8; 4]| u32::from_be_bytes(bytes) & 0x7fff_ffff)
 }
 
-/// A DATA or HEADERS payload without padding and priority; `None` when their lengths are wrong.
+/// Strips padding and priority fields from a DATA or HEADERS payload. Returns `None` if their lengths are invalid.
 pub fn without_padding(header: FrameHeader, payload: &[u8]) -> Option<&[u8]> {
     let mut front = 0;
     let mut padding = 0;

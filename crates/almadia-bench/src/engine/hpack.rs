@@ -1,12 +1,12 @@
-//! Encodes and decodes headers as far as gRPC needs it (RFC 7541).
+//! Implements the subset of HPACK (RFC 7541) that gRPC needs.
 //!
-//! The encoder uses the dynamic table, as real clients do, so that the server does its usual work. The decoder has no dynamic
-//! table: the client asks the server for a table of size 0. So each block is complete in itself, and equal bytes mean equal
-//! headers. It uses no socket.
+//! The encoder uses the dynamic table, as real clients do, so that the server's load is realistic. The decoder has no
+//! dynamic table, because the client advertises a table size of 0. Each block is therefore self-contained, and
+//! identical bytes decode to identical headers. This module performs no I/O.
 
 use super::huffman;
 
-/// The names (and values) of the static table that a request uses.
+/// The static table entries that requests use.
 const STATIC: &[(usize, &str, &str)] = &[
     (1, ":authority", ""),
     (3, ":method", "POST"),
@@ -15,12 +15,12 @@ const STATIC: &[(usize, &str, &str)] = &[
     (31, "content-type", ""),
     (58, "user-agent", ""),
 ];
-/// Entries in the static table; the dynamic table follows.
+/// Number of static table entries. Dynamic table indexes start after these.
 const STATIC_ENTRIES: usize = 61;
 /// The values of `:status` in the static table, from index 8 on.
 const STATIC_STATUS: [u16; 7] = [200, 204, 206, 304, 400, 404, 500];
 
-/// Encodes requests of one connection.
+/// The HPACK encoder for one connection's request headers.
 #[derive(Debug, Default)]
 pub struct Encoder {
     /// Entries of the dynamic table, oldest first. All of a client's headers fit, so nothing is ever evicted.
@@ -35,7 +35,7 @@ impl Encoder {
         }
     }
 
-    /// The size of the dynamic table: a block encoded at the same size has the same bytes.
+    /// Returns the number of dynamic table entries. An encoded block can be reused while this is unchanged.
     pub fn entries(&self) -> usize {
         self.inserted.len()
     }
@@ -63,7 +63,7 @@ impl Encoder {
     }
 }
 
-/// Appends a header that neither side stores in its table (RFC 7541, section 6.2.3).
+/// Appends a never-indexed literal header (RFC 7541, section 6.2.3).
 pub(super) fn write_sensitive(name: &str, value: &str, out: &mut Vec<u8>) {
     out.push(0x10);
     write_text(out, name);
@@ -122,7 +122,7 @@ fn note(trailers: &mut Trailers, name: &[u8], value: &[u8]) {
     }
 }
 
-/// Undoes the percent-encoding of status messages (gRPC over HTTP/2, "Status-Message").
+/// Percent-decodes a status message (gRPC over HTTP/2, "Status-Message").
 fn without_percents(value: &[u8]) -> String {
     let mut out = Vec::with_capacity(value.len());
     let mut rest = value;
@@ -142,7 +142,7 @@ fn without_percents(value: &[u8]) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// An integer with a prefix of `bits` bits (section 5.1).
+/// Encodes an integer with a prefix of `bits` bits (section 5.1).
 fn write_integer(out: &mut Vec<u8>, flags: u8, bits: u32, value: usize) {
     let prefix_max = (1_usize << bits) - 1;
     if value < prefix_max {

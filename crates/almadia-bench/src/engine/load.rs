@@ -1,8 +1,7 @@
 //! Runs calls against servers and counts the responses.
 //!
-//! Closed loop: each client sends its next call when the last one has ended. Fixed rate: calls are due at fixed times, and their
-//! latency counts from then, so that a slow server cannot hide because the generator waits for it (coordinated omission). The
-//! `Workload` decides what to call.
+//! In closed-loop mode, each client sends its next call when the previous one completes. At a fixed rate, latency is
+//! measured from each call's scheduled time, to avoid coordinated omission. The `Workload` generates the calls.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -23,24 +22,24 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 const SLEEP_MAX: Duration = Duration::from_millis(20);
 /// Maximum recorded latency. Longer ones are clamped.
 const LATENCY_NS_MAX: u64 = 120_000_000_000;
-/// At most this many failure texts are counted separately; further ones count as "other".
+/// Maximum number of distinct error messages. Further ones are counted as "other".
 const FAILURE_KINDS_MAX: usize = 32;
 
 /// The classification of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// An operation of the workload.
+    /// A successful operation, which is included in the results.
     Counted,
     /// A setup call, which is not counted.
     Prepared,
-    /// A healthy server would not respond like this.
+    /// An invalid response, which a healthy server would not send.
     Wrong(&'static str),
 }
 
-/// Chooses the clients' calls. One value serves all clients of a thread.
+/// Generates the clients' calls. All clients on a thread share one instance.
 pub trait Workload: Send {
-    /// Appends the next message of `client` to `message` and returns its method; latency counts from `began`. `None` when there are
-    /// no more calls.
+    /// Appends the next message of `client` to `message` and returns its method. Latency is measured from `began`.
+    /// Returns `None` when there are no more calls.
     fn request(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> Option<Method>;
     /// Checks the response to the last request of `client`.
     fn answer(&mut self, client: usize, answer: &[u8]) -> Verdict;
@@ -51,19 +50,19 @@ pub trait Workload: Send {
 /// The measurement window of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Window {
-    /// Calls that begin earlier do not count.
+    /// The start of the window. Calls that begin earlier are not measured.
     pub from: Instant,
     /// The deadline for starting calls. With `None`, the run lasts until the workload is exhausted.
     pub until: Option<Instant>,
 }
 
-/// One thread's part of a run.
+/// The load parameters for one thread.
 pub struct Plan {
     /// The address of each connection.
     pub connections: Vec<Address>,
     /// Number of clients, which are assigned to connections round-robin.
     pub clients: usize,
-    /// Calls per second; `None` is the closed loop.
+    /// Calls per second, or `None` for closed-loop load.
     pub rate: Option<f64>,
     /// The measurement window.
     pub window: Window,
@@ -98,7 +97,7 @@ impl Load {
         }
     }
 
-    /// Adds another thread's or slice's result.
+    /// Merges the result of another thread or slice.
     pub fn add(&mut self, other: &Load) {
         self.operations += other.operations;
         self.uncertain += other.uncertain;
@@ -116,7 +115,7 @@ impl Load {
         self.failures.values().sum()
     }
 
-    /// Counts calls that failed for a reason; does nothing for 0.
+    /// Records failed calls under the given reason. Does nothing if the count is 0.
     pub fn note_failure(&mut self, reason: &str, count: u64) {
         if count == 0 {
             return;
@@ -149,7 +148,7 @@ pub(crate) fn run_as(token: Option<&str>, plan: &Plan, workload: &mut dyn Worklo
     Runner::new(token, plan, workload).run()
 }
 
-/// Like [`run_as`], with these arrivals. `seed` determines their random intervals.
+/// Like [`run_as`], with the given arrival distribution. `seed` determines the random inter-arrival times.
 pub(crate) fn run_with_arrivals(
     token: Option<&str>,
     plan: &Plan,
@@ -172,7 +171,7 @@ struct Link {
     reconnect_at: Instant,
     /// Idle clients, with the time at which each became idle.
     free: VecDeque<(usize, Instant)>,
-    /// When each client's call began, or should have begun.
+    /// The actual or scheduled start time of each client's call.
     began: Vec<Instant>,
 }
 
@@ -181,7 +180,7 @@ struct Runner<'a> {
     plan: &'a Plan,
     workload: &'a mut dyn Workload,
     links: Vec<Link>,
-    /// Fixed rate: when the next call is due, and the time between two calls.
+    /// The next call's scheduled time and the interval between calls, in fixed-rate mode.
     due: Instant,
     interval: Duration,
     /// The RNG for Poisson arrivals.
@@ -252,14 +251,14 @@ impl<'a> Runner<'a> {
         self.load
     }
 
-    /// Whether no further call begins. At a fixed rate, calls that were due within the window still begin after it: without them a
-    /// slow server would look faster.
+    /// Returns true if no more calls will start. At a fixed rate, calls scheduled within the window are still sent
+    /// after it ends, because omitting them would make a slow server look faster.
     fn is_over(&self, now: Instant) -> bool {
         let is_past = |until| now >= until && (self.plan.rate.is_none() || self.due >= until);
         self.is_exhausted || self.plan.window.until.is_some_and(is_past)
     }
 
-    /// Fixed rate: calls that were due and have not begun.
+    /// Returns the number of overdue calls that have not started, in fixed-rate mode.
     fn not_begun(&self) -> u64 {
         let late = self
             .plan

@@ -1,8 +1,8 @@
-//! Describes how a method is called, and the streams that stay open.
+//! Defines gRPC method descriptors and the state of long-lived streams.
 //!
-//! Plain values, without a socket.
+//! This module performs no I/O.
 
-/// A method and how it is called.
+/// A gRPC method's path and streaming mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Method {
     /// `/package.Service/Method`.
@@ -23,7 +23,7 @@ pub enum Style {
 }
 
 impl Method {
-    /// A method with one stream per call.
+    /// Creates a unary method, which uses one stream per call.
     pub const fn unary(path: &'static str) -> Self {
         Self {
             path,
@@ -39,7 +39,7 @@ impl Method {
         }
     }
 
-    /// A method with a stream of messages from the server.
+    /// Creates a method whose responses are streamed by the server.
     pub const fn subscription(path: &'static str) -> Self {
         Self {
             path,
@@ -48,7 +48,7 @@ impl Method {
     }
 }
 
-/// A stream that stays open.
+/// The state of a long-lived stream.
 #[derive(Clone, Debug)]
 pub struct OpenStream {
     /// The stream ID.
@@ -57,9 +57,9 @@ pub struct OpenStream {
     pub style: Style,
     /// The remaining send window in bytes.
     pub send_window: i64,
-    /// Bytes received since our window was last opened.
+    /// Bytes received since the receive window was last replenished.
     pub received_since_refill: u32,
-    /// A client waits for a message and was not notified yet.
+    /// Whether the client is waiting for a message and has not been notified yet.
     pub is_awaited: bool,
 }
 
@@ -75,7 +75,7 @@ impl OpenStream {
         }
     }
 
-    /// Takes bytes from the window; returns `false` when it is too small.
+    /// Consumes send window capacity. Returns `false` if there is not enough.
     pub fn take_window(&mut self, bytes: usize) -> bool {
         let has_room = self.send_window >= bytes as i64;
         if has_room {
@@ -85,7 +85,7 @@ impl OpenStream {
     }
 }
 
-/// The first message in `bytes` without its gRPC frame, and the rest; `None` while it is incomplete.
+/// Splits `bytes` into the first gRPC message's payload and the remainder. Returns `None` if it is incomplete.
 pub fn split_message(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (front, rest) = bytes.split_first_chunk::<5>()?;
     let len = u32::from_be_bytes([front[1], front[2], front[3], front[4]]);

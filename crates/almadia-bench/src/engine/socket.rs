@@ -1,6 +1,6 @@
 //! Runs a connection on a non-blocking socket, plain or with TLS.
 //!
-//! One read takes everything that has arrived, and one write sends everything that is queued. It waits only while connecting.
+//! Each read drains all available data, and each write sends all queued data. Only connecting blocks.
 
 use std::io::{BufReader, Error, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -19,7 +19,7 @@ use almadia_client::tls::ALPN;
 const CONNECT_MAX: Duration = Duration::from_millis(500);
 /// Timeout for each step of a TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(2);
-/// Bytes per read; grows when one frame needs more.
+/// Initial read buffer size. The buffer grows to fit larger frames.
 const READ_BYTES: usize = 256 * 1024;
 
 /// Why a socket can no longer be used.
@@ -139,7 +139,7 @@ impl Socket {
         }
     }
 
-    /// Whether bytes wait to be written.
+    /// Returns true if there is queued data to write.
     pub fn wants_to_write(&self) -> bool {
         self.sent < self.connection.outgoing_len() || self.wire.wants_to_write()
     }
@@ -161,7 +161,7 @@ impl AsFd for Socket {
     }
 }
 
-/// Sleeps for at most `sleep`, until bytes arrive or a socket can take queued bytes; returns the positions of the sockets to read.
+/// Waits up to `sleep` until a socket is readable or can send queued data. Returns the indexes of readable sockets.
 pub fn wait<'a>(sockets: impl Iterator<Item = Option<&'a Socket>>, sleep: Duration) -> Vec<usize> {
     let mut at = Vec::new();
     let mut polled = Vec::new();
@@ -240,7 +240,7 @@ impl Wire {
         }
     }
 
-    /// Sends what TLS has buffered, as far as the socket accepts it.
+    /// Writes buffered TLS data until the socket would block.
     fn flush(&mut self) -> std::io::Result<()> {
         match self {
             Self::Plain(_) => Ok(()),
@@ -270,8 +270,8 @@ impl TlsSocket {
         Ok(())
     }
 
-    /// The decrypted data that have arrived; "would block" when there are none. Unless it fills `into`, no complete record stays
-    /// in a buffer, where `poll` would not see it.
+    /// Reads the available plaintext, or fails with `WouldBlock` if there is none. Unless `into` is filled, no complete
+    /// TLS record remains buffered, where `poll` could not detect it.
     fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
         let mut len = 0;
         while len < into.len() {

@@ -1,7 +1,7 @@
 //! Reads many open streams in one thread.
 //!
-//! A lost connection is not opened again: the missed messages are gone, and the subscriber reports that. It never looks into a
-//! message.
+//! Lost connections are not reopened, because missed messages cannot be recovered. The subscriber reports the loss.
+//! This module does not parse messages.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -16,17 +16,17 @@ const SLEEP_MAX: Duration = Duration::from_millis(20);
 
 /// Handles the messages of the streams.
 pub trait Subscriber {
-    /// The messages that open a stream.
+    /// Returns the initial messages to send on a stream.
     fn open(&mut self, stream: usize) -> Vec<Vec<u8>>;
     /// Handles a received message.
     fn message(&mut self, stream: usize, message: &[u8], now: Instant);
     /// Handles the end of a stream.
     fn ended(&mut self, stream: usize, reason: &str);
-    /// Whether to stop; called after each turn.
+    /// Returns true to stop reading. Called after each event loop iteration.
     fn is_over(&mut self, now: Instant) -> bool;
 }
 
-/// Opens `streams` streams of `method`, spread over `connections` in turn, and reads them until the subscriber stops.
+/// Opens `streams` streams of `method`, round-robin across `connections`, and reads them until the subscriber stops.
 pub fn run(connections: &[Address], streams: usize, method: Method, subscriber: &mut dyn Subscriber) {
     run_as(None, connections, streams, method, subscriber);
 }
@@ -68,9 +68,9 @@ pub(crate) fn run_as(
 /// A connection and its streams.
 struct Line {
     socket: Option<Socket>,
-    /// The subscriber's number of each stream.
+    /// The index by which the subscriber identifies each stream.
     streams: Vec<usize>,
-    /// Messages to send: the stream's position and the message.
+    /// Queued messages, each with the index of its stream.
     unsent: VecDeque<(usize, Vec<u8>)>,
 }
 

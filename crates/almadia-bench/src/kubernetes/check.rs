@@ -1,8 +1,8 @@
 //! Checks that every watch delivers every event exactly once and in order.
 //!
-//! An acknowledged write and each watcher report a fingerprint for a revision, and all reports must be equal. A watcher that
-//! skips a revision reports it as empty, so other clients may write to other keys. No response announces the expiry of a lease,
-//! so at the end the events must also add up to the number of stored objects.
+//! An acknowledged write and each watcher report a fingerprint for a revision, and all reports must be equal. A watcher
+//! that skips a revision reports it as empty, so other clients may write to other keys. Lease expiry has no
+//! acknowledgement, so the final object count derived from the events must also match the store.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -46,13 +46,13 @@ impl Violations {
 struct WatcherState {
     /// The last revision that the watcher has received.
     revision: u64,
-    /// The number of objects at that revision according to its events; `None` after it lost events to a compaction.
+    /// The object count derived from the watcher's events, or `None` if it lost events to a compaction.
     objects_count: Option<u64>,
 }
 
 /// The state of the check for all watchers.
 pub struct WatchCheck {
-    /// The first report for each revision from `first_revision` on.
+    /// The first fingerprint reported for each revision, starting at `first_revision`.
     fingerprints: VecDeque<u32>,
     first_revision: u64,
     acknowledged_revision: u64,
@@ -144,7 +144,7 @@ impl WatchCheck {
         }
     }
 
-    /// Records that a compaction has overtaken a watcher, which continues with the newest revisions.
+    /// Records that a watcher fell behind a compaction and resumes from the newest revisions.
     pub fn overtake(&mut self, watcher: usize, compact_revision: u64) {
         let next = self.next_revision(watcher);
         self.violations.add(format_args!(

@@ -31,7 +31,7 @@ pub struct Dialer {
 }
 
 impl Dialer {
-    /// A dialer for connections that carry up to `streams_count` calls at once.
+    /// Creates a dialer for connections that carry up to `streams_count` concurrent calls.
     pub fn new(probe: Probe, streams_count: usize) -> Self {
         Self {
             probe,

@@ -25,20 +25,20 @@ use crate::target::Target;
 const TICK: Duration = Duration::from_millis(1);
 /// Maximum reads per socket and tick, so that a watch that is catching up does not delay requests.
 const READS_MAX: usize = 4;
-/// The benchmark fails if it has no connections after this time.
+/// Timeout for establishing the initial connections.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-/// A request that could not be sent for this long is dropped.
+/// Maximum time that a request may wait to be sent before it is dropped.
 pub const BACKLOG_MAX: Duration = Duration::from_secs(10);
-/// A request that was due this long ago is not retried, and counts as failed.
+/// Time after a request's scheduled start at which retries stop and it counts as failed.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
-/// No new request is sent while this many wait for a retry.
+/// Maximum number of pending retries. New requests are paused at this limit.
 const RETRIES_MAX: usize = 1024;
-/// After the last response, a watcher that takes longer to receive the remaining events fails the check.
+/// Time allowed after the last response for watchers to receive the remaining events before the check fails.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The minimum time between two logins.
 const LOGIN_PAUSE: Duration = Duration::from_secs(1);
-/// Maximum size of a message in addition to a pod's value.
+/// Maximum message size, excluding the pod value.
 const MESSAGE_OVERHEAD_BYTES: usize = 1024;
 
 /// The connections and the state of a run.
@@ -55,10 +55,10 @@ pub struct Driver<'a> {
     message: Vec<u8>,
 }
 
-/// The part of the state that responses change.
+/// The run state that is updated by responses.
 struct Progress<'a> {
     storage: StorageClient<'a>,
-    /// Requests, and the earliest time of their next attempt.
+    /// Requests awaiting a retry, each with its earliest retry time.
     retries: VecDeque<(Request, Duration)>,
     measurements: Measurements,
     check: WatchCheck,
@@ -109,7 +109,7 @@ impl<'a> Driver<'a> {
         Ok(driver)
     }
 
-    /// Runs until all requests have ended and the watchers have caught up. Prints the timeline meanwhile.
+    /// Runs until all requests have completed and the watchers have caught up, printing per-interval statistics.
     pub fn run(mut self, output: Output) -> Result<(Measurements, WatchCheck), CommandError> {
         let start = Instant::now();
         let mut interval_end = self.arguments.interval;

@@ -10,7 +10,7 @@ const LATENCY_US_MAX: u64 = 3_600_000_000;
 /// Maximum number of distinct error messages. Further ones are counted as "other".
 const ERROR_KINDS_MAX: usize = 32;
 
-/// A row of the report.
+/// The request type. Each type has its own row in the report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RequestKind {
     NodeLeaseUpdate,
@@ -38,13 +38,13 @@ impl RequestKind {
         }
     }
 
-    /// Whether it is a guarded write.
+    /// Returns true for guarded writes.
     pub fn is_write(self) -> bool {
         !matches!(self, Self::Get | Self::LeaseGrant | Self::Compaction)
     }
 }
 
-/// How a request has ended.
+/// The final status of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Completion {
     Succeeded,
@@ -54,11 +54,11 @@ pub enum Completion {
     Dropped,
 }
 
-/// The measurements of a span of time. Requests count when they end.
+/// The measurements for one period. Requests are attributed to the period in which they complete.
 pub struct Period {
     pub start: Duration,
     pub end: Duration,
-    /// Includes the time until a request failed or was dropped, so that giving up cannot improve a percentile.
+    /// Latencies by request type. Failed and dropped requests are included, so that they cannot improve a percentile.
     pub latencies_us: BTreeMap<RequestKind, Histogram<u64>>,
     pub watch_lags_us: Histogram<u64>,
     /// Acknowledged guarded writes.
@@ -132,7 +132,7 @@ impl Period {
 
 /// The measurements of a run.
 pub struct Measurements {
-    /// All finished intervals.
+    /// The aggregate of all finished intervals.
     pub total: Period,
     interval: Period,
     /// When a write was last acknowledged; `None` once no more writes are expected.
@@ -173,7 +173,7 @@ impl Measurements {
         }
     }
 
-    /// A deletion has no `lag`, because it has no value with a stamp.
+    /// Records a watch event. `lag` is `None` for a deletion, which has no timestamped value.
     pub fn record_event(&mut self, lag: Option<Duration>) {
         self.interval.events_count += 1;
         if let Some(lag) = lag {
@@ -193,7 +193,7 @@ impl Measurements {
         self.interval.add_errors(reason, 1);
     }
 
-    /// Ends the last gap, so that the wait for the watchers does not count as one.
+    /// Stops tracking write gaps, so that time spent waiting for watchers is not counted as a gap.
     pub fn end_writes(&mut self, now: Duration) {
         self.record_gap(now);
         self.last_write = None;
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_acknowledged_write_ends_a_gap() {
+    fn write_gap_ends_only_on_acknowledged_write() {
         let at = Duration::from_secs;
         let mut measurements = Measurements::new();
         measurements.record_request(RequestKind::PodUpdate, Completion::Succeeded, at(0), at(1));

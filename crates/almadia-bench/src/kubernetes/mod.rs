@@ -26,7 +26,7 @@ use self::driver::Driver;
 pub use self::flags::KubernetesArguments;
 use crate::target::Target;
 
-/// Runs the benchmark, prints the timeline meanwhile, and returns the summary.
+/// Runs the benchmark, printing per-interval statistics, and returns the summary.
 pub fn run(
     arguments: &KubernetesArguments,
     global: &GlobalOptions,

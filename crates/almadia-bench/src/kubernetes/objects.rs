@@ -1,4 +1,4 @@
-//! Defines the keys, numbers and values of the simulated Kubernetes objects.
+//! Defines the keys, counts and values of the simulated Kubernetes objects.
 
 use super::KubernetesArguments;
 use crate::workload::values::{Random, Values};
@@ -12,7 +12,7 @@ pub const PREFIX_END: &[u8] = b"almadia-bench-kubernetes0";
 const PODS_PER_NODE: u64 = 2;
 const NODE_LEASE_BYTES: usize = 600;
 const EVENT_BYTES: usize = 500;
-/// The length of the number that `workload::key` writes.
+/// Number of digits that `workload::key` writes.
 const NUMBER_DIGITS: usize = 10;
 
 /// A kind of object.
@@ -50,7 +50,7 @@ impl Resource {
         }
     }
 
-    /// The size of each value, including its stamp.
+    /// The size of each value, including its timestamp.
     pub fn value_bytes(self, arguments: &KubernetesArguments) -> usize {
         match self {
             Self::NodeLease => NODE_LEASE_BYTES,
@@ -75,14 +75,14 @@ impl Resource {
         key
     }
 
-    /// The number in a key; `None` for a key of another resource.
+    /// Parses the object number from a key. Returns `None` for a key of another resource.
     pub fn number_of(self, key: &[u8]) -> Option<u64> {
         let digits = key.strip_prefix(self.prefix())?.get(..NUMBER_DIGITS)?;
         str::from_utf8(digits).ok()?.parse().ok()
     }
 }
 
-/// The mod revisions of the objects that change, as an API server caches them; 0 for an object that does not exist.
+/// Caches the mod revisions of mutable objects, as an API server does. 0 means that the object does not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RevisionCache {
     node_leases: Vec<u64>,
@@ -90,7 +90,7 @@ pub struct RevisionCache {
 }
 
 impl RevisionCache {
-    /// A cache in which no object exists.
+    /// Creates a cache with all objects marked as nonexistent.
     pub fn new(arguments: &KubernetesArguments) -> Self {
         Self {
             node_leases: vec![0; Resource::NodeLease.count(arguments) as usize],
@@ -98,12 +98,12 @@ impl RevisionCache {
         }
     }
 
-    /// Returns 0 for an object that is never updated.
+    /// Returns the cached mod revision, or 0 for an immutable object.
     pub fn get(&mut self, resource: Resource, number: u64) -> u64 {
         self.slot(resource, number).map_or(0, |revision| *revision)
     }
 
-    /// Does nothing for an object that is never updated.
+    /// Caches a mod revision. Does nothing for an immutable object.
     pub fn set(&mut self, resource: Resource, number: u64, revision: u64) {
         if let Some(slot) = self.slot(resource, number) {
             *slot = revision;
@@ -132,7 +132,7 @@ pub fn fill_value(value: &mut [u8], stamp: u64, is_compressible: bool, random: &
     Values::Random.fill(random, rest);
 }
 
-/// The stamp of a value; 0 if the value is too short.
+/// Returns the timestamp embedded in a value, or 0 if the value is too short.
 pub fn stamp_of(value: &[u8]) -> u64 {
     value.first_chunk().map_or(0, |stamp| u64::from_le_bytes(*stamp))
 }

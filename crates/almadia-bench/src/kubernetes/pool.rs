@@ -1,4 +1,4 @@
-//! Sends requests to all healthy endpoints in turn, as etcd's client does.
+//! Distributes requests round-robin across healthy endpoints, as etcd's client does.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use crate::engine::method::Method;
 use crate::engine::socket::Socket;
 use crate::target::Target;
 
-/// Requests in flight on one connection. Further requests go to other endpoints or wait, and the wait counts as latency.
+/// Maximum in-flight requests per connection. Others go to another endpoint or wait, which counts as latency.
 const IN_FLIGHT_MAX: usize = 1024;
-/// A connection is closed when one of its requests has had no response for this long.
+/// Response timeout, after which the connection is closed.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Interval between checks for timed-out requests.
 const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,7 +36,7 @@ struct Endpoint {
 }
 
 impl ConnectionPool {
-    /// A pool without connections; `reconnect` opens them.
+    /// Creates a disconnected pool. Call `reconnect` to open the connections.
     pub fn new(endpoints_count: usize, message_bytes_max: usize) -> Self {
         let endpoint = |_| Endpoint {
             dialer: Dialer::new(Probe::Write, IN_FLIGHT_MAX),
@@ -66,7 +66,7 @@ impl ConnectionPool {
             .all(|endpoint| endpoint.free_slots.len() == IN_FLIGHT_MAX)
     }
 
-    /// Opens the missing connections, and collects the reasons of failed attempts.
+    /// Opens the missing connections, and collects connection errors.
     pub fn reconnect(&mut self, target: &Target, failures: &mut Vec<String>) {
         let all = self.endpoints.iter_mut().zip(&target.addresses);
         for (endpoint, address) in all.filter(|(endpoint, _)| endpoint.socket.is_none()) {

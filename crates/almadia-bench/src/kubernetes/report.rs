@@ -1,4 +1,4 @@
-//! Formats the timeline and the summary, as text or as lines of JSON.
+//! Formats per-interval statistics and the summary as text or JSON Lines.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -34,7 +34,7 @@ const QUANTILES: [(&str, f64); 4] = [
     ("max_ms", 1.0),
 ];
 
-/// Prints the result of the lists and the head of the timeline.
+/// Prints the initial list results and the header of the per-interval table.
 pub fn print_start(
     output: Output,
     arguments: &KubernetesArguments,
@@ -60,7 +60,7 @@ pub fn print_start(
     print_on(output, &text, &json)
 }
 
-/// Prints a line of the timeline. `backlog` is how long the next unsent request has been due.
+/// Prints the statistics of one interval. `backlog` is how long the next unsent request is overdue.
 pub fn print_interval(
     output: Output,
     period: &Period,
@@ -196,7 +196,7 @@ fn latency_json(latencies_us: &Histogram<u64>) -> Value {
     json
 }
 
-/// Adds buckets, from which a reader can compute the percentiles of several intervals together.
+/// Includes the histogram buckets, so that percentiles can be computed across several intervals.
 fn distribution_json(latencies_us: &Histogram<u64>) -> Value {
     let mut buckets = BTreeMap::<u64, u64>::new();
     for recorded in latencies_us.iter_recorded() {

@@ -1,7 +1,7 @@
 //! Encodes requests as kube-apiserver does, and interprets their responses.
 //!
-//! A value starts with a stamp: the Unix time in nanoseconds at which its write was due. The stamp gives watchers the lag, and
-//! shows whether a write with an unknown outcome was applied.
+//! Each value starts with a timestamp: the scheduled time of its write, in Unix nanoseconds. It is used to measure
+//! watch lag, and to determine whether a write with an unknown outcome was applied.
 
 use std::time::Duration;
 
@@ -26,17 +26,17 @@ pub enum Action {
     Compact { revision: u64 },
 }
 
-/// A request, across all its attempts.
+/// The state of a request, which is preserved across retries.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
     pub action: Action,
     pub due: Duration,
-    /// The mod revision that a write expects, from its first attempt on. A retry keeps it, so the write is applied only once.
+    /// The expected mod revision, set on the first attempt. Retries reuse it, so the write is applied at most once.
     guard: Option<u64>,
 }
 
 impl Request {
-    /// A request before its first attempt.
+    /// Creates a request that has not been sent yet.
     pub fn new(action: Action, due: Duration) -> Self {
         Self {
             action,
@@ -60,7 +60,7 @@ impl Request {
     }
 }
 
-/// The meaning of a successful response.
+/// The outcome of a request that received a successful response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Every watch must deliver an event with this revision and fingerprint.
@@ -89,7 +89,7 @@ pub struct StorageClient<'a> {
 }
 
 impl<'a> StorageClient<'a> {
-    /// `cache` was listed at `revision`, and `first_stamp` is the stamp of the start of the load.
+    /// Creates a client. `cache` was listed at `revision`, and `first_stamp` is the start time of the load.
     pub fn new(
         arguments: &'a KubernetesArguments,
         cache: RevisionCache,

@@ -1,4 +1,4 @@
-//! Decides which request is due at which time, regardless of the responses.
+//! Schedules requests at a fixed rate, independently of responses.
 //!
 //! The schedule is a counter, so a backlog takes no memory. Times are measured from the start of the load.
 
@@ -9,12 +9,12 @@ use super::objects::Resource;
 use super::requests::{Action, Request};
 use crate::workload::values::Random;
 
-/// A cycle has the requests of this many nodes in one second.
+/// One cycle contains the requests that this many nodes send per second.
 const CYCLE_NODES: u64 = 1000;
 /// Requests per cycle: 100 node leases, 15 events, 15 pods and 2 gets.
 const CYCLE_REQUESTS: u64 = 132;
 const CYCLE_WRITES: u64 = 130;
-/// A prime above every number of objects: multiplying by it visits each object once, in scattered order.
+/// A prime larger than any object count. Using it as a stride visits each object once, in scattered order.
 const STRIDE: u64 = 2_654_435_761;
 
 /// The scheduled rate of guarded writes.
@@ -46,7 +46,7 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    /// When the next request is due; `None` after the last one.
+    /// Returns the scheduled time of the next request, or `None` if none remain.
     pub fn due(&self) -> Option<Duration> {
         let seconds =
             (self.requests_count * CYCLE_NODES) as f64 / (CYCLE_REQUESTS * self.arguments.nodes) as f64;

@@ -19,19 +19,19 @@ use crate::target::Target;
 use crate::workload::values::Random;
 
 const PRELOAD_THREADS: usize = 9;
-/// The preload checks this many objects with one request, and writes them all if one is missing.
+/// Number of objects checked per preload request. If any is missing, the whole chunk is rewritten.
 const CHUNK_OBJECTS: u64 = 12_800;
-/// The preload reports its progress once for this many chunks.
+/// Number of chunks between preload progress reports.
 const PROGRESS_CHUNKS: usize = 80;
 /// The default of `--max-txn-ops`.
 const TXN_PUTS_MAX: usize = 128;
-/// Larger objects are written in smaller transactions, well below the default of `--max-request-bytes`.
+/// Maximum size of a preload transaction, well below the default of `--max-request-bytes`.
 const TXN_BYTES_MAX: usize = 512 << 10;
 /// The page size of kube-apiserver's watch cache.
 const PAGE_OBJECTS_MAX: u64 = 10_000;
-/// Larger objects are listed in smaller pages, which bounds the generator's memory.
+/// Maximum size of a list page, which bounds the load generator's memory.
 const PAGE_BYTES_MAX: u64 = 8 << 20;
-/// A request that has not succeeded after this time ends the benchmark.
+/// Timeout for a setup request, including retries. Exceeding it aborts the benchmark.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The gRPC code with which an overloaded member rejects a request.
@@ -47,7 +47,7 @@ pub struct Listing {
     pub elapsed: Duration,
 }
 
-/// Writes the objects that are missing or have another size. It deletes nothing.
+/// Writes the objects that are missing or have a different size. Never deletes objects.
 pub fn preload(target: &Target, arguments: &KubernetesArguments) -> Result<(), CommandError> {
     let mut chunks = Vec::new();
     for resource in Resource::PRELOADED {
@@ -241,7 +241,7 @@ impl BlockingClient {
         Ok(response.into_inner())
     }
 
-    /// Repeats a call while the member is overloaded. `Cluster` itself retries while the member is unavailable.
+    /// Retries a call while the member is overloaded. `Cluster` itself retries while the member is unavailable.
     fn retry<T, F: Future<Output = Result<T, CommandError>>>(
         &self,
         call: impl Fn() -> F,

@@ -1,6 +1,6 @@
 //! Keeps the watch of one API server open, and resumes it after a failure.
 //!
-//! A watch returns to its home endpoint when that is healthy again, so that the load stays even after a member's restart.
+//! A watch moves back to its preferred endpoint once that recovers, to keep the load balanced after a restart.
 
 use std::time::Duration;
 
@@ -12,23 +12,23 @@ use crate::engine::socket::Socket;
 use crate::message;
 use crate::target::Target;
 
-/// A watch that receives nothing for this long, although events are outstanding, is opened again.
+/// Time without data after which a watch with outstanding events is reopened.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A watch on all objects, on a connection of its own.
+/// A watch on all objects, over a dedicated connection.
 pub struct ApiServerWatch {
     number: usize,
     socket: Option<Socket>,
     is_at_home: bool,
     home_dialer: Dialer,
-    /// While the home endpoint is down: the endpoint that is tried instead, and its dialer.
+    /// The fallback endpoint and its dialer, used while the preferred endpoint is down.
     fallback: Option<(usize, Dialer)>,
     /// When the watch last received data or had no backlog.
     progress_at: Duration,
 }
 
 impl ApiServerWatch {
-    /// A closed watch. `number` selects its home endpoint and its watcher in the check.
+    /// Creates an unopened watch. `number` selects its preferred endpoint and its watcher index in the check.
     pub fn new(number: usize) -> Self {
         Self {
             number,
@@ -40,12 +40,12 @@ impl ApiServerWatch {
         }
     }
 
-    /// `None` while the watch is closed.
+    /// Returns the socket, or `None` while the watch is closed.
     pub fn socket(&self) -> Option<&Socket> {
         self.socket.as_ref()
     }
 
-    /// Opens or moves the watch if necessary, and collects the reasons of failed attempts.
+    /// Opens or moves the watch if necessary, and collects connection errors.
     pub fn reconnect(
         &mut self,
         target: &Target,
@@ -73,7 +73,7 @@ impl ApiServerWatch {
         });
     }
 
-    /// Writes what is queued, and closes the watch if it has stalled.
+    /// Writes queued data, and closes the watch if it has stalled.
     pub fn flush(&mut self, check: &WatchCheck, now: Duration, measurements: &mut Measurements) {
         let Some(socket) = &mut self.socket else { return };
         if check.backlog(self.number) == 0 {
@@ -86,7 +86,7 @@ impl ApiServerWatch {
         }
     }
 
-    /// Checks the events that have arrived, and records their lag. `first_stamp` is the stamp of the start of the load.
+    /// Checks the received events and records their lag. `first_stamp` is the start time of the load.
     pub fn read(
         &mut self,
         check: &mut WatchCheck,

@@ -60,7 +60,7 @@ impl Kind {
         }
     }
 
-    /// The default numbers of clients.
+    /// Returns the default client counts.
     pub fn clients_default(self) -> &'static [usize] {
         match self {
             Self::Put => &[1, 64, 256, 1024],
@@ -70,7 +70,7 @@ impl Kind {
         }
     }
 
-    /// The default numbers of watchers; 0: no watchers.
+    /// Returns the default watcher counts, where 0 means no watchers.
     pub fn watchers_default(self) -> &'static [usize] {
         match self {
             Self::Watch => &[1, 100, 1000],
@@ -80,7 +80,7 @@ impl Kind {
         }
     }
 
-    /// The default rate in operations per second; `None`: as fast as responses arrive.
+    /// Returns the default rate in operations per second, or `None` for closed-loop load.
     pub fn rate_default(self, watchers: usize) -> Option<f64> {
         // At most 50,000 events per second, which one core can send; fewer than 20 puts per second would be too few for a p99.
         (self == Self::Watch).then(|| (50_000.0 / watchers as f64).clamp(20.0, 200.0))

@@ -1,8 +1,8 @@
-//! Calls the store as kube-apiservers do: reads, paged lists, guarded updates, leased events.
+//! Simulates kube-apiserver traffic: reads, paginated lists, guarded updates and leased events.
 //!
-//! Each client owns objects and events that no other client writes, as a kubelet owns its node and its pods: a guarded write that
-//! fails is then the server's fault. The guards start with an unknown revision, as an apiserver's cache may be outdated, and learn
-//! it from the transaction's other branch.
+//! Each client is the only writer of its objects and events, like a kubelet for its node and pods, so a failed guard
+//! indicates a server bug. Revisions are initially unknown, as with a stale apiserver cache, and are learned from the
+//! transaction's failure branch.
 
 use std::time::Instant;
 
@@ -21,7 +21,7 @@ pub const EVENT_PREFIX_END: &[u8] = b"almadia-bench-kube0";
 pub const WATCHED: [(&[u8], &[u8]); 2] = [(KEY_PREFIX, KEY_PREFIX_END), (EVENT_PREFIX, EVENT_PREFIX_END)];
 /// Number of objects that each client writes.
 pub const OBJECTS_EACH: usize = 16;
-/// Events per client, existing or not.
+/// Number of event keys per client, including deleted ones.
 const EVENTS_EACH: usize = 8;
 /// The lifetime of events, as in Kubernetes.
 const EVENT_TTL_SECONDS: u64 = 3600;
@@ -30,7 +30,7 @@ const GETS: u64 = 45;
 const PAGES: u64 = 10;
 const UPDATES: u64 = 35;
 
-/// The calls of all clients of a thread.
+/// The Kubernetes workload for all clients on one thread.
 pub struct Kube {
     plain: SimpleWorkload,
     first_client: usize,
@@ -39,7 +39,7 @@ pub struct Kube {
     written: [RevisionDigest; 2],
 }
 
-/// The revisions that a client knows. 0 means: unknown (objects), or deleted (events).
+/// A client's cached mod revisions. 0 means unknown for an object, and deleted for an event.
 #[derive(Clone, Debug)]
 struct Client {
     pending: Pending,
@@ -75,7 +75,7 @@ impl Kube {
         }
     }
 
-    /// The number of one of the client's objects or events; each client has `each` of them.
+    /// Returns the key number of one of the client's objects or events. Each client owns `each` keys.
     fn own_key(&mut self, prefix: &[u8], client: usize, each: usize, at: usize) {
         let number = ((self.first_client + client) * each + at) as u64;
         self.plain.key.clear();
@@ -219,7 +219,7 @@ mod tests {
     use almadia_proto::mvccpb::KeyValue;
     use prost::Message;
 
-    /// A store with only mod revisions.
+    /// A fake store that tracks only mod revisions.
     #[derive(Default)]
     struct Store {
         revision: i64,

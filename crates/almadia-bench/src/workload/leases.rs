@@ -11,14 +11,14 @@ use crate::message;
 pub const LEASED_PREFIX: &[u8] = b"almadia-bench-lease/";
 /// The exclusive end of the prefix range.
 pub const LEASED_PREFIX_END: &[u8] = b"almadia-bench-lease0";
-/// The time to live of a lease that is renewed all the time; it lasts a little longer than the measurement.
+/// TTL of the continuously renewed leases, slightly longer than the measurement.
 const RENEWED_TTL_SECONDS: u64 = 60;
 /// Maximum size of a lease request.
 const MESSAGE_BYTES_MAX: usize = 64;
 
-/// Each client renews its own lease on its own stream.
+/// A workload in which each client renews its own lease on its own stream.
 pub struct Keepalives {
-    /// The lease of each client; 0: none yet.
+    /// Each client's lease ID, or 0 if none has been granted yet.
     leases: Vec<u64>,
     is_granting: Vec<bool>,
 }
@@ -92,7 +92,7 @@ pub struct Pass {
     key: Vec<u8>,
     /// The lease in each client's current call.
     asked: Vec<u64>,
-    /// The longest time to live in the responses.
+    /// The largest TTL in the responses.
     pub ttl_seconds: u64,
 }
 

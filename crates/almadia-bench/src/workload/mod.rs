@@ -1,6 +1,6 @@
-//! Chooses the calls that the benchmark's clients make.
+//! Generates the calls that the benchmark's clients make.
 //!
-//! The same seed gives the same calls. The engine sends them.
+//! The calls are deterministic for a given seed. The engine sends them.
 
 pub mod kind;
 pub mod kube;
@@ -24,7 +24,7 @@ pub const KEY_PREFIX_END: &[u8] = b"almadia-bench0";
 pub const SWAP_PREFIX: &[u8] = b"almadia-bench-swap/";
 /// The exclusive end of the swap prefix range.
 pub const SWAP_PREFIX_END: &[u8] = b"almadia-bench-swap0";
-/// Keys in a range or a page of a list.
+/// Number of keys per range request or list page.
 pub const PAGE_KEYS: u64 = 500;
 /// Size of the timestamp at the start of a value, which records when its put was due.
 pub const STAMP_BYTES: usize = 8;
@@ -32,7 +32,7 @@ pub const STAMP_BYTES: usize = 8;
 /// The parameters of a workload.
 #[derive(Clone, Debug)]
 pub struct Spec {
-    /// The kind of calls.
+    /// The workload type.
     pub kind: Kind,
     /// The number of keys.
     pub keys: u64,
@@ -55,7 +55,7 @@ impl Spec {
     }
 }
 
-/// The calls of one kind for all clients of a thread.
+/// A workload that tracks its acknowledged writes, shared by all clients on a thread.
 pub trait Calls: Workload {
     /// The acknowledged writes to each watched range.
     fn written(&self) -> Vec<RevisionDigest> {
@@ -84,7 +84,7 @@ pub fn key(out: &mut Vec<u8>, prefix: &[u8], number: u64) {
     out.extend_from_slice(&digits);
 }
 
-/// A load of 256-byte values for tests.
+/// Returns a test specification with 256-byte values.
 #[cfg(test)]
 pub fn test_spec(kind: Kind, keys: u64) -> Spec {
     Spec {
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_stay_within_their_bounds() {
+    fn requests_respect_size_limit_and_key_prefix() {
         for kind in Kind::ALL {
             let mut calls = calls(test_spec(kind, 2_000), 3, 2, 1);
             for _ in 0..200 {

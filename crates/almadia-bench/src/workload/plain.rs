@@ -25,11 +25,11 @@ pub(super) enum Pending {
     Count,
 }
 
-/// Calls of one kind for all clients of a thread.
+/// A workload of one type, shared by all clients on a thread.
 pub struct SimpleWorkload {
     pub(super) spec: Spec,
     pub(super) random: Random,
-    /// The first client of this thread, so that no two threads swap the same key.
+    /// The index of this thread's first client, which keeps compare-and-swap keys distinct between threads.
     first_client: usize,
     /// The current call of each client, and the revision of its own key (0: unknown).
     clients: Vec<(Pending, u64)>,
@@ -91,7 +91,7 @@ impl SimpleWorkload {
         Pending::Read { pairs_min: 1 }
     }
 
-    /// A page from a random key on; with `limit` its range reaches to the end of the prefix.
+    /// Encodes a page read starting at a random key. With `limit`, the range extends to the end of the prefix.
     pub(super) fn page(&mut self, limit: bool, message: &mut Vec<u8>) -> Pending {
         let keys = PAGE_KEYS.min(self.spec.keys);
         let first = self.random.below(self.spec.keys - keys + 1);
@@ -127,7 +127,7 @@ impl SimpleWorkload {
         Pending::Count
     }
 
-    /// Swaps the client's own key, or writes it to learn its revision.
+    /// Encodes a compare-and-swap on the client's key, or a put if the key's revision is not yet known.
     fn swap(&mut self, client: usize, message: &mut Vec<u8>) -> Pending {
         self.key.clear();
         key(&mut self.key, SWAP_PREFIX, (self.first_client + client) as u64);
@@ -224,7 +224,7 @@ mod tests {
 
     /// A client learns its key's revision, uses it as the guard, and learns it again after a failed swap.
     #[test]
-    fn swap_tracks_key_revision() {
+    fn compare_and_swap_tracks_key_revision() {
         let answer = |revision, succeeded| {
             let header = Some(ResponseHeader {
                 revision,

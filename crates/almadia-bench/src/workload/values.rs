@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-/// The size of the random data that compressible values are cut from.
+/// Size of the random buffer from which compressible values are sliced.
 const POOL_BYTES: usize = 1 << 16;
 
-/// A small generator (splitmix64): it only spreads calls over keys and fills values.
+/// A small PRNG (splitmix64), used only to pick keys and fill values.
 #[derive(Clone, Debug)]
 pub struct Random(pub u64);
 
@@ -42,7 +42,7 @@ pub enum Values {
 }
 
 impl Values {
-    /// Values of at most `value_bytes` that compression across values makes smaller.
+    /// Creates a source of values of up to `value_bytes` that are compressible across values.
     pub fn compressible(value_bytes: usize) -> Self {
         let mut pool = vec![0; POOL_BYTES.max(2 * value_bytes)];
         Self::Random.fill(&mut Random(7), &mut pool);
@@ -84,8 +84,7 @@ mod tests {
         assert!(seen.iter().all(|count| (800..1200).contains(count)), "{seen:?}");
     }
 
-    /// Counts the positions in 256 KiB of values that repeat the eight bytes of an earlier one: LZ4 and similar algorithms use such
-    /// repetitions.
+    /// Counts the repeated eight-byte sequences in 256 KiB of values, which LZ4 and similar algorithms can compress.
     fn repeats(values: &Values) -> usize {
         let mut random = Random(3);
         let mut block = vec![0; 256 * 1024];

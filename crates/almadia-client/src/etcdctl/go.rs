@@ -1,8 +1,8 @@
-//! Formats texts, durations and sizes as Go does, for etcdctl's output.
+//! Formats strings, durations and sizes as Go does, for etcdctl's output.
 
 use std::time::Duration;
 
-/// `%q`: in double quotes, with unprintable characters escaped.
+/// Quotes a string like Go's `%q`, escaping unprintable characters.
 pub fn quoted(bytes: &[u8]) -> String {
     let mut text = String::from("\"");
     for chunk in bytes.utf8_chunks() {
@@ -61,7 +61,7 @@ pub fn duration(time: Duration) -> String {
     }
 }
 
-/// A size as `humanize.Bytes` prints it: in powers of 1000, with a decimal below 10.
+/// Formats a size like `humanize.Bytes`: in powers of 1000, with one decimal place for values below 10.
 pub fn size(bytes: i64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     let bytes = bytes.max(0);

@@ -1,6 +1,6 @@
 //! Prints etcd's messages as Go's JSON encoder does.
 //!
-//! Fields are in the message's order, numbers are numbers, bytes are base64, zero values are left out.
+//! Fields are in declaration order, numbers are unquoted, bytes are base64-encoded, and zero values are omitted.
 
 use std::fmt::Display;
 
@@ -17,12 +17,12 @@ use super::go;
 use super::response::{Health, MembersResponse, PrintableResponse};
 use crate::text::base64;
 
-/// An object under construction.
+/// A builder for a JSON object.
 #[derive(Default)]
 struct Object(String);
 
 impl Object {
-    /// Adds a field, whatever its value.
+    /// Adds a field, even if it has the zero value.
     fn with(mut self, name: &str, json: impl Display) -> Self {
         self.0.push(if self.0.is_empty() { '{' } else { ',' });
         self.0.push_str(&format!("\"{name}\":{json}"));

@@ -1,6 +1,6 @@
 //! Prints responses as etcdctl 3.7 does, and accepts its flags.
 //!
-//! The commands are those of `almadia`; only the output differs. It never calls a cluster.
+//! The commands are those of `almadia`; only the output differs. This module makes no RPCs.
 
 mod fields;
 mod go;
@@ -42,7 +42,7 @@ pub enum Kind {
 pub struct EtcdctlFormat {
     /// The kind of format.
     pub kind: Kind,
-    /// Keys, values and IDs as hexadecimal numbers.
+    /// Whether to print keys, values and IDs in hexadecimal.
     pub hex: bool,
 }
 
@@ -101,10 +101,10 @@ pub struct IgnoredFlags {
 }
 
 impl EtcdctlFlags {
-    /// The requested format: by flag, by etcdctl's variable, or because the program was started as `etcdctl` or `etcdutl`.
+    /// Returns the format selected by a flag, etcdctl's environment variable, or the binary name.
     ///
     /// # Errors
-    /// The request is not possible.
+    /// Fails if the format is invalid or `--discovery-srv` is set.
     pub fn form(&self) -> Result<Option<EtcdctlFormat>, CommandError> {
         if self
             .discovery_srv
@@ -136,10 +136,11 @@ fn written_out(variable: Option<&str>) -> Result<Option<Kind>, CommandError> {
     })
 }
 
-/// Formats a response. Where etcdctl has no table, it prints the plain format; where it has no such response, ours is used.
+/// Formats a response. Falls back to the simple format if etcdctl has no table for it, and to Almadia's output if
+/// etcdctl has no equivalent response.
 ///
 /// # Errors
-/// The response has no etcd message.
+/// Fails if the format requires an etcd message and the response has none.
 pub fn render(
     form: EtcdctlFormat,
     answer: Option<&PrintableResponse>,

@@ -1,11 +1,11 @@
-//! Prints the results of `etcdutl`, which are one row of values, in each output form.
+//! Prints the single-row results of `etcdutl` in each output format.
 
 use serde_json::Value;
 
 use super::{Kind, PrintableResponse, go, table};
 use crate::error::CommandError;
 
-/// One value of a result.
+/// One column of a result row.
 pub(crate) struct Column {
     /// The column's name in the table, JSON and fields formats.
     names: [&'static str; 3],
@@ -16,7 +16,7 @@ pub(crate) struct Column {
 }
 
 impl Column {
-    /// A value that looks the same in all forms.
+    /// Creates a column whose value is displayed identically in all formats.
     pub(crate) fn new(names: [&'static str; 3], value: impl Into<Value>) -> Self {
         let value = value.into();
         let text = plain(&value);

@@ -1,6 +1,6 @@
 //! Holds responses for etcdctl's output formats.
 //!
-//! These are etcd's messages, with the few texts that they lack.
+//! These are etcd's response messages, plus any output text that they do not contain.
 
 use almadia_proto::etcdserverpb::{
     AlarmResponse, AuthRoleGetResponse, AuthStatusResponse, DeleteRangeResponse, HashKvResponse,
@@ -29,7 +29,7 @@ pub enum PrintableResponse {
     Grant(LeaseGrantResponse),
     /// A renewed lease.
     KeepAlive(LeaseKeepAliveResponse),
-    /// The remaining time of a lease; with its keys, if requested.
+    /// The remaining TTL of a lease, and whether its keys were requested.
     TimeToLive(LeaseTimeToLiveResponse, bool),
     /// All leases.
     Leases(LeaseLeasesResponse),
@@ -39,7 +39,7 @@ pub enum PrintableResponse {
     Statuses(Vec<(String, StatusResponse)>),
     /// The health of each endpoint.
     Healths(Vec<Health>),
-    /// Hashes of endpoints' histories.
+    /// The KV hash of each endpoint.
     Hashes(Vec<(String, HashKvResponse)>),
     /// A list of alarms.
     Alarms(AlarmResponse),
@@ -47,7 +47,7 @@ pub enum PrintableResponse {
     Role(String, AuthRoleGetResponse),
     /// Names of users or roles.
     Names {
-        /// The plain text.
+        /// The output for the simple format.
         text: String,
         /// The message's field: `users` or `roles`.
         field: &'static str,
@@ -56,11 +56,11 @@ pub enum PrintableResponse {
         /// The user or role names.
         names: Vec<String>,
     },
-    /// Whether access control is on.
+    /// Whether authentication is enabled.
     AuthStatus(AuthStatusResponse),
     /// The response to a change, which has only a header.
     Done {
-        /// The plain text.
+        /// The output for the simple format.
         text: String,
         /// The message's header.
         header: Option<ResponseHeader>,
@@ -74,7 +74,7 @@ pub enum PrintableResponse {
 /// The response to a member command.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MembersResponse {
-    /// The plain text; empty for the list itself.
+    /// The output for the simple format. Empty for `member list`.
     pub text: String,
     /// The message's header.
     pub header: Option<ResponseHeader>,
@@ -107,7 +107,7 @@ impl Health {
 }
 
 impl PrintableResponse {
-    /// A successful change.
+    /// Creates the response for a successful change.
     pub fn done(text: String, header: Option<ResponseHeader>) -> Self {
         let version = String::new();
         Self::Done {
@@ -117,7 +117,7 @@ impl PrintableResponse {
         }
     }
 
-    /// The message's bytes, if there is a message.
+    /// Returns the protobuf encoding, or `None` if the response has no etcd message.
     pub fn encode(&self) -> Option<Vec<u8>> {
         Some(match self {
             Self::Put(answer) => answer.encode_to_vec(),

@@ -1,4 +1,4 @@
-//! Prints etcdctl's plain format: keys and values as they are, one per line.
+//! Prints etcdctl's simple format: raw keys and values, one per line.
 
 use almadia_proto::authpb::Permission;
 use almadia_proto::authpb::permission::Type;
@@ -14,7 +14,7 @@ use super::{go, table};
 use crate::key_range::prefix_end;
 use crate::text::alarm_name;
 
-/// The role with all permissions, whatever is granted to it.
+/// The role that implicitly has all permissions.
 const ROOT: &str = "root";
 
 /// Collects lines of bytes.

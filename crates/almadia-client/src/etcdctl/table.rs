@@ -28,7 +28,7 @@ pub fn render(answer: &PrintableResponse) -> Option<String> {
     })
 }
 
-/// One row per member.
+/// Builds one table row per member.
 pub fn members(members: &[Member]) -> Vec<Vec<String>> {
     let row = |member: &Member| {
         let status = if member.name.is_empty() {
@@ -48,7 +48,7 @@ pub fn members(members: &[Member]) -> Vec<Vec<String>> {
     members.iter().map(row).collect()
 }
 
-/// The row of an endpoint.
+/// Builds the table row for an endpoint's status.
 pub fn status((endpoint, answer): &(String, StatusResponse)) -> Vec<String> {
     let id = answer.header.as_ref().map_or(0, |header| header.member_id);
     let used = answer.db_size_in_use.saturating_mul(100);
@@ -74,7 +74,7 @@ pub fn status((endpoint, answer): &(String, StatusResponse)) -> Vec<String> {
     ]
 }
 
-/// The row of a hash.
+/// Builds the table row for an endpoint's KV hash.
 pub fn hash((endpoint, answer): &(String, HashKvResponse)) -> Vec<String> {
     vec![
         endpoint.clone(),

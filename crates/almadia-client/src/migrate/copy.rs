@@ -1,4 +1,4 @@
-//! Brings the target from any revision to that of a new snapshot of the source.
+//! Advances the target from any revision to that of a new source snapshot.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -24,7 +24,7 @@ impl From<ReadError> for Stop {
     }
 }
 
-/// Returns the snapshot's users and roles.
+/// Copies a source snapshot to the target, and returns the snapshot's users and roles.
 pub(super) async fn copy_snapshot(source: &Source, target: &mut Target) -> Result<ImportedAuth, Stop> {
     let (current, copied) = (source.revision().await?, Revision(target.revision()));
     if current < copied.0 {
@@ -68,7 +68,7 @@ pub(super) async fn copy_snapshot(source: &Source, target: &mut Target) -> Resul
     Ok(state.auth)
 }
 
-/// Saves a snapshot to an anonymous file, which disappears however the process exits.
+/// Saves a snapshot to an anonymous temporary file, which is removed even if the process crashes.
 async fn save(source: &Source) -> Result<File, CommandError> {
     let directory = std::env::temp_dir();
     let attempt = async || {
@@ -95,7 +95,7 @@ async fn save(source: &Source) -> Result<File, CommandError> {
 
 /// Sends the target's `next` revision, with a tombstone for each key that the source may have deleted and compacted.
 ///
-/// Such a key has no record up to `next` in the snapshot. `next` is compacted, so no read sees when the key really went.
+/// Such a key has no snapshot record up to `next`. As `next` is compacted, the true deletion revision is unobservable.
 async fn bridge_compaction(
     snapshot: &mut EtcdSnapshot<File>,
     next: Revision,

@@ -1,4 +1,4 @@
-//! Blocks writes on the source and enables the target, so both never accept writes together.
+//! Blocks source writes, then enables target writes, so that at most one cluster is writable.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ type Leases = BTreeMap<i64, i64>;
 enum TargetState {
     /// The target accepts writes.
     Open,
-    /// The target certainly rejects writes, so the source may accept them again.
+    /// The target is known to reject writes, so the source may accept them again.
     Closed(Stop),
     /// The target may accept writes, so the source must keep rejecting them.
     Unknown(CommandError),
@@ -101,7 +101,7 @@ async fn verify(mirror: &mut Mirror<'_>, auth: &ImportedAuth, leases: Leases) ->
     Err(CommandError::failed(format!("cut-over aborted, etcd is still serving: {reason}")).into())
 }
 
-/// Brings users, leases and the comparison up to date.
+/// Runs one catch-up round: checks that the auth state is unchanged, then updates leases and the key comparison.
 async fn round(mirror: &mut Mirror<'_>, auth: &ImportedAuth, known: Leases) -> Result<Leases, Stop> {
     let source = mirror.source;
     if source

@@ -1,6 +1,6 @@
-//! Follows the source's changes, and finds the keys that differ between the two sides.
+//! Mirrors the source's changes, and finds keys that differ between source and target.
 //!
-//! A comparison reads the current state, so neither writes nor compactions disturb it: a key that differs or changes is compared again.
+//! Comparisons read the current state and recheck differing or changed keys, so they tolerate writes and compactions.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -30,7 +30,7 @@ use crate::watch;
 /// Interval at which changes are batched.
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Keys in one transaction: few enough for the limits of both sides, also with values of 1 MiB.
+/// Maximum keys per recheck transaction, which stays within both clusters' limits even with 1 MiB values.
 const RECHECKED_KEYS_MAX: usize = 16;
 
 /// Maximum number of keys per response from the source.
@@ -41,7 +41,7 @@ pub(super) struct Mirror<'a> {
     pub(super) target: &'a mut Target,
     watch: Option<(Streaming<WatchResponse>, watch::WatchRequests)>,
     caught_up_at: Instant,
-    /// After [`Mirror::compare_all`], all other keys are equal on both sides at the target's revision.
+    /// Keys to recheck. After [`Mirror::compare_all`], all other keys match at the target's revision.
     unverified: BTreeSet<Bytes>,
 }
 
@@ -77,7 +77,7 @@ impl<'a> Mirror<'a> {
         }
     }
 
-    /// Returns when the target has every write that the source has acknowledged before the call.
+    /// Waits until the target has every write that the source acknowledged before the call.
     pub(super) async fn catch_up(&mut self) -> Result<(), Stop> {
         let (goal, mut last) = (self.source.revision().await?, self.target.revision());
         while last < goal {
@@ -123,7 +123,7 @@ impl<'a> Mirror<'a> {
         Ok(())
     }
 
-    /// A new watch begins at the last known revision, not after it: it must fail if a compaction has reached the next one.
+    /// Reads the next events. A new watch includes the last known revision, so it fails if compaction reached the next.
     async fn events_from(&mut self, start_revision: i64) -> Result<Vec<Event>, Stop> {
         let cluster = self.source.cluster();
         let request = WatchCreateRequest {
@@ -159,7 +159,7 @@ impl<'a> Mirror<'a> {
         &self.unverified
     }
 
-    /// Compares every key of both sides. The target sets the bounds of each page: etcd would count all the rest for each.
+    /// Compares all keys. Page bounds come from the target, because etcd would count all remaining keys for each page.
     pub(super) async fn compare_all(&mut self) -> Result<(), Stop> {
         self.catch_up().await?;
         self.unverified.clear();

@@ -1,6 +1,6 @@
 //! Moves data from etcd or kine into an empty cluster, preserving revisions: `almadia migrate`.
 //!
-//! The command keeps no state: the target's revision says where to continue. `docs/internals/migration.md` has the reasons.
+//! The command is stateless, and resumes from the target's revision. See `docs/internals/migration.md` for the design.
 
 mod copy;
 mod cut_over;
@@ -98,7 +98,7 @@ pub async fn run(
     }
 }
 
-/// A client for `--from`, without a user.
+/// Creates an unauthenticated client for `--from`.
 fn source_cluster(arguments: &MigrateArguments, global: &GlobalOptions) -> Result<Cluster, CommandError> {
     let mut tls = global.tls.clone();
     tls.cacert = arguments.from_cacert.clone().or(tls.cacert);
@@ -246,7 +246,7 @@ async fn range(cluster: &Cluster, request: RangeRequest) -> Result<RangeResponse
         .into_inner())
 }
 
-/// The header of a linearizable read. The member that it names has applied everything up to it.
+/// Returns the header of a linearizable read. The responding member has applied all changes up to its revision.
 async fn current_header(cluster: &Cluster) -> Result<ResponseHeader, CommandError> {
     let request = RangeRequest {
         count_only: true,

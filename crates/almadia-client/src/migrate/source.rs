@@ -18,7 +18,7 @@ use super::{current_header, patient, unreachable_source};
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 
-/// Maximum number of lease list attempts, enough to reach a current member among nine behind a random load balancer.
+/// Maximum lease list attempts, enough to reach an up-to-date member among nine behind a random load balancer.
 const LISTINGS_MAX: usize = 12;
 
 pub(super) struct Source {
@@ -137,8 +137,8 @@ impl Source {
     }
 }
 
-/// etcd lists the leases that the asked member has applied, so that member must first confirm that it is current. `confirm` and `list`
-/// return the id of the member that answered; behind a proxy each call may reach another one.
+/// Lists leases from a member that is confirmed to be up to date, because etcd serves the list from local state.
+/// `confirm` and `list` return the responding member's ID, since a proxy may route each call to a different member.
 async fn leases_of_current_member(
     confirm: impl AsyncFn() -> Result<u64, CommandError>,
     list: impl AsyncFn() -> Result<(u64, Vec<i64>), CommandError>,
@@ -166,7 +166,8 @@ mod tests {
     use futures_util::FutureExt;
     use std::cell::{Cell, RefCell};
 
-    /// Each member lists its own id, and only once it is current. `route` gets the number of the call, and whether it is a listing.
+    /// Simulates a proxy. `route` picks a member from the call number and whether the call is a listing. A member
+    /// returns its own ID as the only lease, once it is confirmed to be up to date.
     fn through(route: impl Fn(u64, bool) -> u64) -> Result<Vec<i64>, CommandError> {
         let (calls, current) = (Cell::new(0), RefCell::new(BTreeSet::new()));
         let next = |is_listing| route(calls.replace(calls.get() + 1), is_listing);
@@ -187,7 +188,7 @@ mod tests {
             .expect("nothing waits")
     }
 
-    /// Behind a proxy, the leases come from a current member, or the command fails with advice.
+    /// Behind a proxy, the leases come from an up-to-date member, or the command fails with advice.
     #[test]
     fn lease_listing_behind_proxy_terminates_and_is_never_stale() {
         for members in 1..=9 {

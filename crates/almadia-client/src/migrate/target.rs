@@ -17,10 +17,10 @@ use super::{Stop, UNBOUNDED, between, current_header, patient, range};
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 
-/// A batch ends with the revision that brings it to this size. Applying one delays a member's heartbeats.
+/// Size at which a batch ends at the next revision boundary. Applying a batch delays a member's heartbeats.
 const BATCH_BYTES: usize = 384 << 10;
 
-/// Members accept requests of 1.5 MiB by default.
+/// Maximum payload per request, well below the default request limit of 1.5 MiB.
 const PART_BYTES_MAX: usize = 512 << 10;
 
 pub(super) struct Target {
@@ -37,7 +37,7 @@ pub(super) struct Target {
 pub(super) struct Pages(Streaming<RangeStreamResponse>);
 
 impl Target {
-    /// Begins or resumes the import. No earlier importer changes the target afterwards.
+    /// Begins or resumes the import, fencing off any earlier importer.
     pub(super) async fn begin(cluster: &Cluster, source: u64) -> Result<Self, CommandError> {
         let id = current_header(cluster).await?.cluster_id;
         if id == source {
@@ -104,7 +104,7 @@ impl Target {
         cut_over_alarm(self.id << u16::BITS | importer & u64::from(u16::MAX))
     }
 
-    /// Drops the records that were not sent. Users go with the first batch, so no key is ever readable without a login.
+    /// Discards unsent records. Auth state is sent with the first batch, so keys are never readable without a login.
     pub(super) fn restart(&mut self, compacted: i64, auth: Option<ImportedAuth>) {
         (self.batch, self.batch_bytes) = (
             ImportBatch {
@@ -129,7 +129,7 @@ impl Target {
         Ok(())
     }
 
-    /// Sends the batch, which must have everything up to `revision`.
+    /// Sends the batch, which must contain all changes up to `revision`.
     pub(super) async fn flush(&mut self, revision: i64) -> Result<(), CommandError> {
         let batch = ImportBatch {
             revision,

@@ -1,4 +1,4 @@
-//! Reads durations as Go does: `1m30s`, `1.5h`, `100ms`, `0`.
+//! Parses durations as Go does: `1m30s`, `1.5h`, `100ms`, `0`.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub fn nanoseconds(text: &str) -> Result<i64, &'static str> {
         .ok_or(ALLOWED)
 }
 
-/// Adds up numbers with units.
+/// Parses and sums a sequence of numbers with unit suffixes.
 fn sum(mut rest: &str) -> Option<i128> {
     let mut total = 0_i128;
     let mut is_empty = true;

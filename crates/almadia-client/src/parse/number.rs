@@ -1,4 +1,4 @@
-//! Parses whole numbers as Go's flags and YAML do, and sizes.
+//! Parses sizes, and integers in the syntax of Go flags and YAML.
 //!
 //! Examples: `1000`, `4_294_967_296`, `0x10`, `0o17`, `017`, `0b11`, `8e9`; `8GiB`.
 
@@ -70,7 +70,7 @@ pub fn signed(text: &str) -> Result<i64, &'static str> {
     }
 }
 
-/// Parses the digits after a sign, without blanks in between.
+/// Parses the digits after a sign. Leading whitespace is not allowed.
 fn unsigned(text: &str) -> Result<u64, &'static str> {
     if text.starts_with(char::is_whitespace) {
         return Err(WHOLE);

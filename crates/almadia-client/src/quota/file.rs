@@ -13,7 +13,7 @@ use yaml_serde::Value;
 use super::limits::{self, Limits};
 use crate::usage_output::name;
 
-/// One item of the list.
+/// One entry in a quota file.
 #[derive(Default)]
 struct Item {
     prefix: Option<Bytes>,
@@ -21,10 +21,10 @@ struct Item {
     limits: Option<Limits>,
 }
 
-/// The fields of an item as they are written. In a [`Value`], `100.000` has become `100.0`.
+/// The source text of an entry's fields, which [`Value`] does not preserve: it turns `100.000` into `100.0`.
 type Spellings = BTreeMap<String, String>;
 
-/// The declared quotas by prefix. An item with a prefix replaces the quota that a preset has for it.
+/// Parses the quotas, keyed by prefix. An entry with an explicit prefix overrides a preset's quota for that prefix.
 pub(super) fn parse(content: &[u8]) -> Result<BTreeMap<Bytes, Quota>, String> {
     let content = content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(content);
     let list: Value = yaml_serde::from_slice(content).map_err(|error| error.to_string())?;

@@ -27,7 +27,7 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// The limits that `quota` has.
+    /// Extracts the limits from `quota`.
     pub(super) fn of(quota: &Quota) -> Self {
         Self {
             bytes: quota.bytes.map(Some).map(Limit),
@@ -37,7 +37,7 @@ impl Limits {
         }
     }
 
-    /// Sets the given limits where `quota` has none.
+    /// Applies only the limits that are unset in `quota`.
     pub(super) fn fill_in(&self, quota: Quota) -> Quota {
         Self::of(&quota).merge_into(self.merge_into(quota))
     }
@@ -58,7 +58,7 @@ pub(super) fn bytes(text: &str) -> Result<Limit<u64>, String> {
     })
 }
 
-/// A size such as `1.5 GiB`, as `quota list` prints it.
+/// Parses a fractional size such as `1.5 GiB`, as printed by `quota list`.
 fn fractional_size(text: &str) -> Option<u64> {
     let (number, unit) = text.trim().split_at(
         text.trim()
@@ -75,7 +75,7 @@ pub(super) fn keys(text: &str) -> Result<Limit<u64>, String> {
     limit(text, parse::whole)
 }
 
-/// 0 is rejected, because it could mean either no writes or no limit.
+/// Parses a rate limit. 0 is rejected, because it could mean either no writes or no limit.
 pub(super) fn rate(text: &str) -> Result<Limit<u64>, String> {
     limit(text, |text| {
         let rate = parse::whole(text).ok().filter(|rate| *rate > 0);
@@ -92,7 +92,7 @@ pub(super) fn priority(text: &str) -> Result<Limit<i32>, String> {
     })
 }
 
-/// The name of a priority, as it is typed.
+/// Returns the command-line name of a priority.
 pub(super) fn priority_name(number: i32) -> &'static str {
     match Priority::try_from(number) {
         Ok(Priority::High) => "high",
@@ -102,7 +102,7 @@ pub(super) fn priority_name(number: i32) -> &'static str {
     }
 }
 
-/// Rejects spellings that people read in two ways, because a limit that is too low stops a tenant's writes.
+/// Rejects ambiguous number formats, because an accidentally low limit blocks a tenant's writes.
 fn reject_ambiguous(text: &str) -> Result<(), String> {
     let text = text.trim();
     let end = text.find(|letter: char| !matches!(letter, '0'..='9' | '.' | '_'));

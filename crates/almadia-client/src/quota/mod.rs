@@ -133,7 +133,7 @@ async fn execute(command: &QuotaCommand, cluster: &Cluster) -> Result<Report, Co
     }
 }
 
-/// Changes some limits of each prefix, and keeps its other limits.
+/// Updates the specified limits of each prefix, preserving its other limits.
 async fn merge(
     cluster: &Cluster,
     changes: Vec<(Bytes, Limits)>,
@@ -219,7 +219,7 @@ pub(crate) async fn list(cluster: &Cluster) -> Result<BTreeMap<Bytes, QuotaStatu
         .collect())
 }
 
-/// Writes nothing if `current` has this quota already.
+/// Sets a quota, unless `current` already contains an identical one.
 async fn set(
     cluster: &Cluster,
     quota: Quota,

@@ -19,7 +19,7 @@ const HEADER: [&str; 8] = [
     "MAX WRITES/S",
 ];
 
-/// A table of quotas, with a notice for each one that is below its usage.
+/// Formats quotas as a table, with a notice for each exceeded quota.
 pub(super) fn quotas(statuses: &[QuotaStatus]) -> Report {
     let mut text = match statuses {
         [] => "No quotas are set.\n".to_owned(),
@@ -59,7 +59,7 @@ pub(super) fn applied(statuses: &[QuotaStatus], pruned: &[Bytes]) -> Report {
     report
 }
 
-/// The usage and the limit of bytes and of keys, where there is a limit.
+/// Returns `(usage, limit)` for each of the byte and key limits that is set.
 fn amounts(status: &QuotaStatus) -> impl Iterator<Item = (u64, u64)> {
     let quota = status.quota.clone().unwrap_or_default();
     let amounts = [

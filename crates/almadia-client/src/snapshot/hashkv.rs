@@ -11,7 +11,7 @@ use crate::etcdctl::record::{self, Column};
 use crate::global::Output;
 use crate::output::Report;
 
-/// The hash up to `revision`, or up to the newest one for 0, as `endpoint hashkv` shows it after a restore.
+/// Computes the hash up to `revision` (0 for the latest), matching `endpoint hashkv` after a restore.
 pub(crate) fn run(path: &Path, revision: i64, output: Output) -> Result<Report, CommandError> {
     let failed = |why: &dyn std::fmt::Display| CommandError::failed(format!("{}: {why}", path.display()));
     let file = SnapshotFile::open(path, true).map_err(CommandError::failed)?;

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 /// Minimum rate. A lower one is most likely missing its unit.
 const BYTES_PER_SECOND_MIN: u64 = 1024 * 1024;
 
-/// After a stall, a transfer makes up for at most this much time.
+/// Maximum burst after a stall, expressed as transfer time at the configured rate.
 const BURST_MAX: Duration = Duration::from_millis(20);
 
 /// The maximum rate of a transfer, such as `20MiB` or `20MiB/s`.
@@ -32,7 +32,7 @@ impl FromStr for MaxRate {
     }
 }
 
-/// Delays the reader of a stream. Flow control passes the delay on to the sender.
+/// Throttles the reader of a stream. Flow control propagates the backpressure to the sender.
 pub(super) struct RateLimiter {
     max_rate: Option<MaxRate>,
     bucket: TokenBucket,

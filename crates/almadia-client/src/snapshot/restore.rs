@@ -1,4 +1,4 @@
-//! Makes a member's data directory from a snapshot file: `almadia snapshot restore`.
+//! Creates a member's data directory from a snapshot file: `almadia snapshot restore`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -73,8 +73,8 @@ pub struct RestoreArguments {
     pub skip_hash_check: bool,
 }
 
-/// etcdutl's flags for files that Almadia does not have: the first start moves the WAL to its `--wal-dir`, and nothing is
-/// mapped into memory.
+/// etcdutl flags that have no effect, because Almadia moves the WAL to `--wal-dir` on first start and does not
+/// memory-map files.
 fn ignored_flags() -> [clap::Arg; 2] {
     ["wal-dir", "initial-memory-map-size"].map(|name| {
         clap::Arg::new(name)
@@ -86,7 +86,7 @@ fn ignored_flags() -> [clap::Arg; 2] {
 }
 
 impl RestoreArguments {
-    /// The data directory: `--data-dir`, or without one the directory that a member of this name uses by default.
+    /// Returns `--data-dir`, or the default data directory for the member name.
     pub fn directory(&self) -> PathBuf {
         match Dialect::of_program() {
             _ if !self.data_dir.as_os_str().is_empty() => self.data_dir.clone(),
@@ -124,7 +124,7 @@ pub fn run(arguments: &RestoreArguments) -> Result<Report, CommandError> {
     })
 }
 
-/// Runs the command for a state at `revision` that `unpack` writes. `arguments.file` only names its origin in errors.
+/// Restores the state at `revision` that `unpack` writes. `arguments.file` is used only in error messages.
 ///
 /// The IDs also depend on `state_name`, so members that were restored to different states reject each other.
 pub fn run_with(

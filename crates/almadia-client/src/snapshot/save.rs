@@ -1,7 +1,7 @@
-//! Streams all data of a member into a file: `almadia snapshot save`.
+//! Streams a member's snapshot to a file: `almadia snapshot save`.
 //!
-//! The file gets its name only when it is complete, has the member's checksum (SHA-256) and is synced; until then it is FILE.part.
-//! It does not interpret the content.
+//! The data is written to FILE.part, which is renamed once it is complete, matches the member's SHA-256 checksum and is
+//! synced. The content is not parsed.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
@@ -29,7 +29,7 @@ use crate::interrupt::Interrupt;
 use crate::output::{Report, size, tell};
 use crate::progress::Progress;
 
-/// The length of the SHA-256 at the end.
+/// Length of the trailing SHA-256 checksum.
 const DIGEST_BYTES: usize = 32;
 
 /// The arguments of `almadia snapshot save`.
@@ -97,7 +97,6 @@ pub async fn run(arguments: &SaveArguments, cluster: &Cluster) -> Result<Report,
     ))))
 }
 
-/// The saved file.
 pub(crate) struct SavedSnapshot {
     is_etcd: bool,
     bytes: u64,
@@ -164,7 +163,7 @@ async fn receive(
     Ok(saved)
 }
 
-/// Writes a member's snapshot to `file`, and checks its SHA-256. `path` is for errors.
+/// Writes a member's snapshot to `file`, and checks its SHA-256. `path` is used in error messages.
 pub(crate) async fn download(
     file: &mut (dyn Write + Send),
     path: &Path,
@@ -179,7 +178,7 @@ pub(crate) async fn download(
     download_by(&request, file, path, cluster, None).await
 }
 
-/// Writes a checked snapshot to `file` and returns its bytes. The member counts it as a backup only after `ReportBackup`.
+/// Writes a verified snapshot to `file` and returns its size. The member records a backup only after `ReportBackup`.
 pub async fn download_for_backup(
     file: &mut File,
     path: &Path,
@@ -292,7 +291,7 @@ fn rename(part: &Path, file: &Path) -> Result<(), CommandError> {
         .map_err(cannot)
 }
 
-/// The data received so far. The last bytes are not hashed yet: if no more follow, they are the checksum.
+/// The state of a download. The trailing bytes are not hashed until more arrive, because they may be the checksum.
 struct DownloadState {
     sum: Context,
     bytes: u64,
@@ -363,7 +362,7 @@ mod tests {
         assert!(check(&[digest(&SHA256, &[]).as_ref()]).is_err());
     }
 
-    /// This holds even if an interrupted download left a file behind.
+    /// The permissions are restricted even if an interrupted download left a file behind.
     #[test]
     fn snapshot_file_is_readable_only_by_owner() {
         use std::os::unix::fs::PermissionsExt;

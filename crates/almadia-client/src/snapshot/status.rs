@@ -34,7 +34,7 @@ pub fn run(arguments: &StatusArguments) -> Result<Report, CommandError> {
     run_as(arguments, Output::Text)
 }
 
-/// Runs the command for this output form, which may be one of etcdutl's.
+/// Runs the command with the given output format, which may be one of etcdutl's.
 pub fn run_as(arguments: &StatusArguments, output: Output) -> Result<Report, CommandError> {
     let cannot =
         |why: &dyn std::fmt::Display| CommandError::failed(format!("{}: {why}", arguments.file.display()));
@@ -85,7 +85,8 @@ fn text(summary: &Summary, bytes: u64, format: &str) -> String {
     table(&titles, &[row])
 }
 
-/// etcdutl's values. Almadia's format has no buckets to hash and no storage version: it shows its own hash, and an empty version.
+/// Returns etcdutl's columns. Almadia snapshots have no buckets to hash and no storage version, so they report their
+/// own hash and an empty version.
 fn columns(summary: &Summary, bytes: u64, etcd_status: Option<FileStatus>) -> [Column; 5] {
     let (hash, bytes, version) = match etcd_status {
         Some(status) => (status.hash, status.bytes, status.storage_version),

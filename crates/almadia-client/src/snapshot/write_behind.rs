@@ -1,13 +1,13 @@
-//! Keeps the file of a snapshot from stalling the disk.
+//! Flushes snapshot files incrementally to avoid disk stalls.
 
 use std::fs::File;
 use std::io::{self, Write};
 
-/// Writeback is started each time this much has been written.
+/// Number of bytes written between writeback requests.
 const WRITEBACK_BYTES: usize = 1024 * 1024;
 
-/// Writes a large file back while it grows, and keeps it out of the page cache. Otherwise its final sync would occupy a
-/// disk that a member may share, for seconds.
+/// A writer that flushes a large file incrementally and evicts it from the page cache. Otherwise the final sync would
+/// saturate the disk for seconds, stalling any member that shares it.
 pub struct WriteBehind<'a> {
     file: &'a File,
     pending_bytes: usize,

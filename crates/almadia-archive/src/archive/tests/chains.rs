@@ -1,4 +1,4 @@
-//! Checks names, chains and retention, which need no files.
+//! Tests object names, chunk chains and retention without file I/O.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,7 @@ fn catalog(names: &BTreeSet<String>) -> Catalog {
     Catalog::of(names.iter().map(|name| (name.clone(), 1)))
 }
 
-/// A snapshot at the start, and chunks of ten seconds.
+/// Builds a chain of an initial snapshot followed by ten-second chunks.
 fn chain(timeline: Timeline, start: u64, end: u64) -> BTreeSet<String> {
     let chunks = (start..end)
         .step_by(10)
@@ -127,7 +127,7 @@ fn intervals_match_exhaustive_search() {
     }
 }
 
-/// It makes the loss of the last changes detectable after a clean shutdown.
+/// After a clean shutdown, the trailing empty chunk makes the loss of the last changes detectable.
 #[test]
 fn trailing_empty_chunk_is_retained() {
     let [first, changes, last] = [(0, 0), (0, 9), (9, 9)].map(|(start, end)| chunk(timeline(1), start, end));

@@ -30,13 +30,13 @@ impl Rng {
     }
 }
 
-/// One event or one change, and the mark after it. The first step is the start, and has no item.
+/// One event or change in a generated history, with the resulting mark. The initial step has no item.
 struct Step {
     item: Option<Item>,
     mark: Mark,
 }
 
-/// A history in which a chunk can end after any step, also inside a revision.
+/// Generates a history that can be split into chunks after any step, even within a revision.
 fn history(rng: &mut Rng, steps_count: usize, value_bytes: usize) -> Vec<Step> {
     let mut mark = Mark {
         position: Position::new(1, 0),
@@ -146,7 +146,7 @@ impl Location {
         self.root.path().join(FOLDER).join(name)
     }
 
-    /// Stores the changes after the first of these steps.
+    /// Stores a chunk with the changes of all given steps except the first.
     fn put_chunk(&self, steps: &[Step]) -> PathBuf {
         let chunk = Chunk {
             timeline: self.timeline,
@@ -196,7 +196,7 @@ impl Location {
     }
 }
 
-/// The items between two steps, with one change in each.
+/// Reads the items between two steps, split into one item per change.
 async fn read(archive: &Archive, from: &Step, to: &Step, query: &Query) -> Result<Vec<Item>, CommandError> {
     let timeline = archive.catalog().snapshots[0].timeline;
     let mut changes = archive.changes(

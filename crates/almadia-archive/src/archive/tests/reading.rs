@@ -48,7 +48,7 @@ async fn overlapping_chunks_yield_each_change_once() {
     }
 }
 
-/// A revision includes no later event, and a time includes everything up to that millisecond.
+/// Resolving a revision excludes later events. Resolving a time includes everything up to that millisecond.
 #[tokio::test]
 async fn times_and_revisions_resolve_to_their_positions() {
     for seed in 0..6 {

@@ -17,7 +17,7 @@ use prost::Message;
 
 use super::*;
 
-/// A store, and the steps of its history.
+/// A store that records its history as steps.
 struct Recorder {
     keeper: DiskStore,
     store: Store,
@@ -101,7 +101,7 @@ impl Recorder {
         path
     }
 
-    /// Stores the steps since the last call.
+    /// Stores the steps recorded since the last call as a chunk.
     fn put_chunk(&mut self, location: &Location) -> PathBuf {
         let path = location.put_chunk(&self.steps);
         self.steps.drain(..self.steps.len() - 1);
@@ -109,7 +109,7 @@ impl Recorder {
     }
 }
 
-/// A location without excluded prefixes, and with a snapshot of an empty store.
+/// Creates a location with no excluded prefixes and an initial snapshot of an empty store.
 fn started() -> (Location, Recorder, PathBuf) {
     let (mut location, mut recorder) = (Location::new(false), Recorder::new());
     location.excluded.clear();
@@ -136,7 +136,7 @@ async fn restore(location: &Location, target: Target) -> (String, Arc<View>) {
     )
 }
 
-/// Later snapshots never change the ID of a point, and members share an ID exactly when they share a state.
+/// Later snapshots never change a point's cluster ID, and members share an ID if and only if their states match.
 #[tokio::test]
 async fn cluster_id_is_derived_from_restored_state() {
     for (is_excluding, remaining_ms) in [(false, 0), (false, 5000), (true, 0)] {

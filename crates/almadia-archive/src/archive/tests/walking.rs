@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Revisions from 1, each with one change, a second apart.
+/// Generates single-change revisions, numbered from 1 and one second apart.
 fn revisions(count: i64, start_ms: u64) -> Vec<Step> {
     let step = |revision| {
         let time_ms = start_ms + revision as u64 * 1000;
@@ -22,7 +22,7 @@ fn put_interval(location: &Location, steps: &[Step]) {
     location.put_chunk(steps);
 }
 
-/// Timelines as `t1`, revisions as numbers, and notices as their kinds.
+/// Summarizes a walk, rendering timelines as `t1`, revisions as numbers and notices as their kind.
 async fn walked(location: &Location, window: Window) -> String {
     let (archive, query, mut words) = (location.open().await, Query::everything(), Vec::new());
     let mut walk = archive.walk(|_| true, window, &query).await.unwrap();
@@ -53,7 +53,7 @@ async fn walk_includes_rolled_back_changes() {
     }
 }
 
-/// Of two jobs with different settings, the one with all keys is read. Other choices are never guessed.
+/// If two jobs use different settings, the timeline with all keys is read. An ambiguous choice is never guessed.
 #[tokio::test]
 async fn most_complete_timeline_is_preferred() {
     let (mut location, steps) = (Location::new(false), revisions(9, START_MS));

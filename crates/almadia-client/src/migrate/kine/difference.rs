@@ -1,4 +1,4 @@
-//! Finds the differences between kine and the target, and the records that fix them.
+//! Computes the differences between kine and the target, and the records that reconcile them.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::output::escaped;
 const NAMED_KEYS_MAX: usize = 5;
 
 pub(super) struct Difference {
-    /// The keys that the target lacks or has in another version, by their revision in kine.
+    /// The keys that are missing or different in the target, ordered by their kine revision.
     written: BTreeSet<(i64, Bytes)>,
     /// The keys without a TTL that only the target has.
     deleted: Vec<Bytes>,
@@ -52,7 +52,7 @@ impl Difference {
         self.written.len() + self.deleted.len() + self.expired.len()
     }
 
-    /// Counts and names the keys that a client has changed; `None` if there are none.
+    /// Describes the keys that clients have changed, or returns `None` if there are none.
     pub(super) fn describe_writes(&self) -> Option<String> {
         let keys = self.written.iter().map(|(_, key)| key).chain(&self.deleted);
         let named: Vec<String> = keys
@@ -86,8 +86,8 @@ impl Difference {
 
     /// The records that follow the target's revision `copied`, in order.
     ///
-    /// A listing does not tell when a key was deleted. The tombstones take the next revision, which no read can tell, because all
-    /// revisions before the listing's are compacted.
+    /// A listing does not reveal when a key was deleted, so tombstones are assigned the next revision. Reads cannot
+    /// observe this, because all revisions before that of the listing are compacted.
     pub(super) fn records(
         &self,
         listing: &Listing,
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
     use crate::migrate::kine::listing::tests::pair;
 
-    /// Each key is given with its revision and TTL.
+    /// Computes the difference between two key sets, in which each key has a revision and a TTL.
     fn between(kine: &[(&str, i64, i64)], target: &[(&str, i64, i64)]) -> (Listing, Difference) {
         let pairs = |keys: &[(&str, i64, i64)]| -> Vec<KeyValue> {
             let stored = |&(key, revision, ttl): &(&str, i64, i64)| KeyValue {

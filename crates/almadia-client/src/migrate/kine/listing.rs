@@ -12,15 +12,15 @@ use tokio::time::Instant;
 
 use crate::error::CommandError;
 
-/// kine's own record of its compactions. Newer releases list the API server's record under the same name. Neither describes the
-/// target, and the API server creates the key again.
+/// The key in which kine records its compactions. Newer releases list the API server's record under the same name.
+/// Neither applies to the target, and the API server recreates the key.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 
 /// The first revision that a key can have in etcd.
 const REVISION_MIN: i64 = 2;
 
 /// The keys of kine at one revision. kine lists by key but the target imports by revision, so the values are buffered
-/// in an anonymous file, which disappears however the process exits.
+/// in an anonymous file, which is removed even if the process crashes.
 pub(super) struct Listing {
     pub(super) revision: i64,
     /// When `revision` was current.
@@ -82,7 +82,7 @@ impl Listing {
         self.entries.len()
     }
 
-    /// Each key with the revision of its last write.
+    /// Returns each key with its mod revision.
     pub(super) fn revisions(&self) -> impl Iterator<Item = (i64, Bytes)> {
         self.entries
             .iter()
@@ -108,7 +108,7 @@ impl Listing {
         }))
     }
 
-    /// One lease for each TTL. kine does not tell how much of a TTL is left, and also restarts them all when it starts.
+    /// Returns one lease per distinct TTL. kine does not report remaining TTLs, and itself resets them on restart.
     pub(super) fn leases(&self) -> Vec<ImportedLease> {
         let ttls: BTreeSet<i64> = self.entries.values().map(|entry| entry.ttl).collect();
         let lease = |ttl| ImportedLease {
@@ -132,7 +132,7 @@ fn file_failed(error: &io::Error) -> CommandError {
 pub(super) mod tests {
     use super::*;
 
-    /// A new key as kine lists it.
+    /// Builds a newly created key-value pair as kine would return it.
     pub(in crate::migrate::kine) fn pair(key: &str, revision: i64, lease: i64) -> KeyValue {
         KeyValue {
             key: key.to_owned().into(),

@@ -1,6 +1,6 @@
 //! Copies the keys of kine, which has no snapshots and cannot block writes.
 //!
-//! Each pass lists all keys at one revision, and sends the target what it lacks. The command never writes to kine.
+//! Each pass lists all keys at one revision, and sends the differences to the target. The command never writes to kine.
 
 mod difference;
 mod listing;
@@ -22,7 +22,7 @@ use crate::error::CommandError;
 use crate::output::{Report, tell};
 use crate::progress::Progress;
 
-/// kine has no cluster ID. The comparison of each pass detects another database.
+/// A fixed source ID, since kine has no cluster ID. Each pass's comparison detects a different database instead.
 const SOURCE_ID: u64 = u64::from_be_bytes(*b"\0\0\0\0kine");
 
 /// Minimum time without writes before a cut-over. A running API server renews its leases every 10 s.
@@ -35,7 +35,7 @@ const BUSY_PASSES_MAX: usize = 3;
 /// If kine keeps expiring keys, the cut-over proceeds after this many passes without a write.
 const QUIET_PASSES_MAX: usize = 3;
 
-/// The command fails when this many comparisons in a row were cut short, for example by a compaction.
+/// Maximum number of consecutive interrupted comparisons (for example by a compaction) before the command fails.
 const COMPARISONS_MAX: usize = 5;
 
 pub(super) async fn run(
@@ -68,7 +68,7 @@ pub(super) async fn run(
     Ok(finished("cut over", &target, &listing))
 }
 
-/// Brings the target to kine's current revision. Returns what differed before.
+/// Synchronizes the target to kine's current revision, and returns the differences that were found.
 async fn pass(kine: &Kine, target: &mut Target) -> Result<(Listing, Difference), CommandError> {
     let (listing, difference) = compare(kine, target, target.revision()).await?;
     difference.check_continues(target.revision(), listing.revision)?;
@@ -108,7 +108,7 @@ async fn compare(kine: &Kine, target: &Target, revision: i64) -> Result<(Listing
     )))
 }
 
-/// Returns when a pass has found the target equal to kine, apart from expiry, after [`QUIET_MIN`] without a write.
+/// Repeats passes until the target matches kine, ignoring expired keys, after [`QUIET_MIN`] without a write.
 async fn copy_until_quiet(kine: &Kine, target: &mut Target, first: Listing) -> Result<Listing, CommandError> {
     tell(format_args!(
         "almadia: copied {} keys; checking for {} s that no client writes to kine",
@@ -156,7 +156,7 @@ fn unconfirmed(error: CommandError) -> CommandError {
     }
 }
 
-/// kine may have accepted a write between the last pass and the opening of the target.
+/// Checks for writes that kine accepted between the last pass and the target becoming writable.
 async fn check_late_writes(kine: &Kine, target: &Target, revision: i64) -> Result<(), CommandError> {
     let late_writes = async {
         if kine.revision().await? == revision {
@@ -178,7 +178,7 @@ async fn check_late_writes(kine: &Kine, target: &Target, revision: i64) -> Resul
     }
 }
 
-/// The target does not record the revision of its cut-over, so a difference may come from either side.
+/// Handles a finished migration. The cut-over revision is not recorded, so differences may come from either side.
 async fn already_finished(kine: &Kine, target: &Target) -> Result<Report, CommandError> {
     let (listing, difference) = compare(kine, target, target.revision()).await?;
     match difference.describe_writes() {

@@ -1,4 +1,4 @@
-//! Reads kine with the requests that all its releases serve.
+//! Reads from kine, using only requests that all kine releases support.
 
 use std::time::Duration;
 
@@ -20,11 +20,11 @@ const HEALTH_KEY: Bytes = Bytes::from_static(b"/registry/health");
 /// The keys of Kubernetes and k3s. Older releases list only prefixes that end in a slash.
 const SLASH_RANGE: (&str, &str) = ("/", "0");
 
-/// All keys. The bounds are valid UTF-8 without NUL, as PostgreSQL requires.
+/// Ranges that cover all keys. The bounds are valid UTF-8 without NUL, as PostgreSQL requires.
 const RANGES: [(&str, &str); 3] = [("\u{1}", "/"), SLASH_RANGE, ("0", "\u{10ffff}")];
 
-/// kine counts all remaining keys for each page, so small pages are slow. With values of kine's limit, 2 MiB, a page still fits
-/// into a gRPC message.
+/// Maximum keys per page. Small pages are slow, because kine counts all remaining keys for each page. A page still fits
+/// in a gRPC message at kine's maximum value size of 2 MiB.
 const PAGE_KEYS_MAX: i64 = 1000;
 
 /// PostgreSQL assigns a revision before the commit, so a revision can become visible before an earlier one. kine closes such a gap
@@ -51,7 +51,7 @@ pub(in crate::migrate) async fn is_kine(source: &Cluster) -> Result<bool, Comman
     }
 }
 
-/// An etcd member may be called `kine` too, but it has IDs.
+/// Identifies kine by its member name and missing IDs, since an etcd member may also be named `kine`.
 fn describes_kine(response: &MemberListResponse) -> bool {
     response.header.is_some_and(|header| header.cluster_id == 0)
         && matches!(&response.members[..], [member] if member.id == 0 && member.name == "kine")
@@ -162,13 +162,13 @@ mod tests {
     /// The pagination behavior of different kine releases.
     #[derive(Clone, Copy, Debug)]
     enum PaginationStyle {
-        /// v0.10: one prefix in the order of revisions, after the revision of the start key.
+        /// v0.10: lists one prefix in revision order, starting after the revision of the start key.
         ByRevision,
-        /// v0.13: one prefix, after the start key.
+        /// v0.13: lists one prefix, excluding the start key.
         AfterKey,
-        /// v0.14: one prefix, from the start key.
+        /// v0.14: lists one prefix, including the start key.
         FromKey,
-        /// v0.16: any range.
+        /// v0.16: lists arbitrary ranges.
         Range,
     }
 
