@@ -1,13 +1,14 @@
 //! Serves etcd's v3 API: translates its gRPC services into commands and reads of one member.
 //!
-//! This is the only crate that knows etcd's services, codes and texts. It keeps only local state, such as the login
-//! throttle, the compactor and the console's history. It validates the form of a request; the store checks its content.
+//! This is the only crate that knows etcd's services, status codes and error messages. It keeps only local state, such
+//! as the login throttle, the compactor and the console's history. It validates the form of a request; the store checks
+//! its content.
 //!
-//! A request's way: [`serve`] (connections) → [`ApiService`] (router) → `transport` (bytes to message) → [`check`] (form) →
-//! [`translate`] (message to command) → [`Backend`] (the member) → `encode` (outcome to bytes). Errors are in
-//! [`error`].
+//! Request path: [`serve`] (connections) → [`ApiService`] (router) → `transport` (bytes to message) → [`check`]
+//! (validation) → [`translate`] (message to command) → [`Backend`] (the member) → `encode` (outcome to bytes). Errors
+//! are in [`error`].
 //!
-//! Imports point down: `router` → `http`, `services` → `context` → `messages`, `transport`, `auth` → `spans` →
+//! Module dependency order: `router` → `http`, `services` → `context` → `messages`, `transport`, `auth` → `spans` →
 //! `slow` → `backend`, `error`.
 
 mod auth;

@@ -76,7 +76,7 @@ impl Default for Limits {
     }
 }
 
-/// This fraction of a limit is a reserve, in which a tenant may hold only the same fraction of what is free.
+/// The last 1/N of a limit is a reserve. Once it is in use, a tenant is capped at 1/N of the free capacity.
 const RESERVE_FRACTION: usize = 8;
 
 fn is_in_reserve(used: usize, max: usize) -> bool {
@@ -88,7 +88,7 @@ fn may_take(held: usize, used: usize, max: usize) -> bool {
     !is_in_reserve(used, max) || held * RESERVE_FRACTION < max.saturating_sub(used)
 }
 
-/// Decrements the count of a tenant, and forgets it at zero.
+/// Decrements a tenant's count, and removes the entry at zero.
 fn release(counts: &mut BTreeMap<u64, usize>, tenant: u64) {
     if let Some(count @ 2..) = counts.remove(&tenant) {
         counts.insert(tenant, count - 1);
@@ -163,7 +163,7 @@ impl Slots {
 /// Maximum number of History streams, separately for root and for all other users. Further ones are rejected.
 const HISTORY_STREAMS_MAX: usize = 128;
 
-/// The slots of History streams. Root has its own, so that other users cannot lock out a continuous backup.
+/// Slots for History streams. Root has a separate pool, so that other users cannot block a continuous backup.
 #[derive(Debug)]
 pub(crate) struct HistorySlots {
     root: Slots,

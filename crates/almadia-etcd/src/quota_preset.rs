@@ -11,7 +11,7 @@ use std::time::Duration;
 /// Interval between checks whether this member can apply the initial quotas.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Returns once a quota has ever been set. Until then the leader proposes `quotas`, all in one log entry.
+/// Proposes `quotas` in one log entry if this member is the leader. Returns once any quota has been set.
 pub async fn apply_initial(member: Member, quotas: Vec<Quota>) {
     let list = message!(QuotaList {
         quotas: quotas.iter().map(translate::quota).collect()

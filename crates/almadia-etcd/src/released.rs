@@ -1,4 +1,4 @@
-//! Names of earlier releases, kept for programs written against them.
+//! Re-exports items under their former names for backward compatibility.
 
 #[doc(hidden)]
 pub use crate::error::ApiError as Fault;

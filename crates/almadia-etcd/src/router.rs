@@ -1,6 +1,6 @@
 //! Routes each request to its gRPC service, or to [`crate::http`].
 //!
-//! The top of the crate, with [`crate::serve`]: services, transport and `http` do not import it.
+//! This module and [`crate::serve`] are the crate's top layer: `services`, `transport` and `http` do not import it.
 
 use crate::backend::Backend;
 use crate::config::Config;
@@ -188,7 +188,7 @@ impl<B: Backend> Service<http::Request<Body>> for ApiService<B> {
 /// A future that resolves to a service's response, or to `None` for an unknown method.
 type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Option<http::Response<Body>>> + Send + 'a>>;
 
-/// [`answer`] for the JSON gateway, which must not import the router.
+/// Boxed version of [`answer`] for the JSON gateway, which must not import the router.
 fn answer_boxed<B: Backend>(shared: Arc<Shared<B>>, request: http::Request<Body>) -> web::GrpcResponse {
     if let Some(recording) = shared.begin_recording(&request) {
         return Box::pin(async move {
@@ -202,7 +202,7 @@ fn answer_boxed<B: Backend>(shared: Arc<Shared<B>>, request: http::Request<Body>
     })
 }
 
-/// [`answer`] for a request that is sampled for distributed tracing.
+/// Like [`answer`], for a request that is sampled for distributed tracing.
 async fn answer_recorded<B: Backend>(
     shared: Arc<Shared<B>>,
     request: http::Request<Body>,
@@ -282,7 +282,7 @@ fn begin<B: Backend>(
     (method, parts.uri, call)
 }
 
-/// Returns the service and the method that a path names.
+/// Splits a request path into its service and method names.
 fn names(path: &str) -> Option<(&str, &str)> {
     path.strip_prefix('/')?.rsplit_once('/')
 }
@@ -322,8 +322,8 @@ fn route<'a, B: Backend>(
     })
 }
 
-/// Methods that learners serve, as in etcd. Of `Range` only serializable reads, which its own code checks. Services
-/// that are not etcd's are not restricted.
+/// Returns whether a learner serves the method, as in etcd. The `Range` handler further restricts learners to
+/// serializable reads. Non-etcd services are not restricted.
 fn is_for_learners(service: &str, method: &str) -> bool {
     match service {
         "etcdserverpb.KV" => method == "Range",

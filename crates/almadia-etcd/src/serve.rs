@@ -30,9 +30,9 @@ const QUIET_MIN: Duration = Duration::from_millis(20);
 /// Maximum time for which new connections are accepted during shutdown.
 const LAST_CLIENTS_MAX: Duration = Duration::from_millis(200);
 
-/// Serves etcd's API on every connection of `incoming` until `shutdown` is done; then accepts no more, ends streams,
-/// lets the other requests finish, closes the connections and returns. Waits for clients that do not read their last
-/// responses no longer than the longest request takes.
+/// Serves etcd's API on every connection of `incoming` until `shutdown` completes. Then stops accepting, ends streams,
+/// drains the remaining requests, closes the connections and returns. The wait for clients that do not read their final
+/// responses is bounded by the maximum request duration.
 ///
 /// Dropping `incoming` must close its listeners at once: clients reconnect as soon as their connection is closed, and
 /// one that is reset in the listener's backlog cannot tell whether its request was applied.
@@ -55,8 +55,8 @@ pub async fn serve<B, I, IO, E>(
     accept(edge, &config, tasks, incoming, shutdown).await;
 }
 
-/// [`serve`] for a member that is still starting, until `member` returns it with its settings. Before, `status` answers
-/// probes, other requests of HTTP/1 wait, and gRPC connections are held back.
+/// Like [`serve`], for a member that is still starting. Until `member` resolves to the member and its settings, probes
+/// are answered from `status`, other HTTP/1 requests wait, and gRPC handshakes are delayed.
 pub async fn serve_starting<B, I, IO, E>(
     member: impl Future<Output = (Arc<B>, Config)> + Send + 'static,
     status: StartupStatus,
@@ -72,7 +72,7 @@ pub async fn serve_starting<B, I, IO, E>(
     serve_starting_traced(member, status, config, None, incoming, shutdown).await;
 }
 
-/// [`serve_starting`] with distributed tracing, if there is a tracer.
+/// Like [`serve_starting`], with optional distributed tracing.
 pub async fn serve_starting_traced<B, I, IO, E>(
     member: impl Future<Output = (Arc<B>, Config)> + Send + 'static,
     status: StartupStatus,
@@ -99,7 +99,7 @@ pub async fn serve_starting_traced<B, I, IO, E>(
     accept(edge, &config, tasks, incoming, shutdown).await;
 }
 
-/// A connection of any kind for [`serve_member`], with what is known about its client.
+/// A type-erased connection and its client information, for [`serve_member`].
 pub type Connection = ConnectionInfo<Box<dyn Transport>>;
 
 /// A bidirectional byte stream to a client.
@@ -107,11 +107,11 @@ pub trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<IO: AsyncRead + AsyncWrite + Unpin + Send> Transport for IO {}
 
-/// The connections of a listener.
+/// A stream of incoming connections.
 pub type Connections = Pin<Box<dyn Stream<Item = Result<Connection, Infallible>> + Send>>;
 
-/// [`serve`] for a member. It is not generic, so the API layer is compiled once in this crate, in parallel with the
-/// server crate, and not again in the binary.
+/// Non-generic version of [`serve`], so that the API layer is compiled once in this crate, in parallel with the server
+/// crate, and not again in the binary.
 pub fn serve_member(
     member: Member,
     config: Config,
@@ -121,7 +121,7 @@ pub fn serve_member(
     Box::pin(serve(Arc::new(member), config, incoming, shutdown))
 }
 
-/// [`serve_starting`] for a member, compiled with this crate.
+/// Non-generic version of [`serve_starting`], compiled in this crate.
 pub fn serve_starting_member(
     member: Pin<Box<dyn Future<Output = (Member, Config)> + Send>>,
     status: StartupStatus,
@@ -132,7 +132,7 @@ pub fn serve_starting_member(
     serve_starting_member_traced(member, status, config, None, incoming, shutdown)
 }
 
-/// [`serve_starting_traced`] for a member, compiled with this crate.
+/// Non-generic version of [`serve_starting_traced`], compiled in this crate.
 pub fn serve_starting_member_traced(
     member: Pin<Box<dyn Future<Output = (Member, Config)> + Send>>,
     status: StartupStatus,
@@ -201,7 +201,7 @@ async fn accept<B, I, IO, E>(
     }
 }
 
-/// Serves one connection in a task of its own, if there is a slot for it; closes it otherwise.
+/// Spawns a task to serve the connection, or closes the connection if no slot is free.
 fn begin<B: Backend, IO>(
     io: IO,
     edge: &ApiService<B>,

@@ -1,6 +1,6 @@
-//! Derives the group id that keeps deployments apart before any cluster exists.
+//! Derives the group ID, which distinguishes deployments before a cluster exists.
 //!
-//! It is a fixed function of the flags: all members of a deployment come to the same id without talking.
+//! The ID depends only on the flags, so all members of a deployment derive the same ID without communicating.
 
 use almadia_command::GroupId;
 
@@ -11,7 +11,7 @@ pub struct GroupError {
     text: String,
 }
 
-/// Reads a UUID, with or without its dashes.
+/// Parses a UUID, with or without dashes.
 ///
 /// # Errors
 /// [`GroupError`].
@@ -27,8 +27,8 @@ pub fn parse_group(text: &str) -> Result<GroupId, GroupError> {
     Ok(GroupId(number.to_be_bytes()))
 }
 
-/// The group of an `--initial-cluster-token`: FNV-1a with 128 bits (draft-eastlake-fnv), which keeps different tokens
-/// apart; it guards against mixed-up configurations, not against attackers.
+/// Derives the group ID from `--initial-cluster-token` using 128-bit FNV-1a (draft-eastlake-fnv). This protects against
+/// misconfiguration, not against attackers.
 pub fn group_from_token(token: &str) -> GroupId {
     const OFFSET_BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
     const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;

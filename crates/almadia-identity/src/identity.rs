@@ -16,10 +16,10 @@ pub const IDENT_FILE: &str = "IDENT";
 
 const IDENT_TEMPORARY: &str = "IDENT.new";
 
-/// While this file exists, everything else in the directory must be deleted.
+/// Marker file for an unfinished wipe. If it exists, all other files in the directory must be deleted.
 const RETIRED_FILE: &str = "RETIRED";
 
-/// The other files in a member's directory: its log and its store.
+/// Names of the log and store files in a data directory.
 const MANIFEST_PREFIX: &str = "MANIFEST-";
 const OWNED_DIRECTORIES: [&str; 2] = ["wal", "seg"];
 
@@ -32,13 +32,13 @@ const FORMAT_VERSION: u32 = 1;
 /// Maximum file size, far more than 9 members with all their URLs need.
 const IDENT_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Magic, format version, length of the body.
+/// Size of the header: magic, format version and body length.
 const HEADER_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 4;
 
 /// A member's identity.
 ///
-/// Invariants: `member` is not 0; `cluster` is 0 exactly as long as the member may not vote.
+/// Invariants: `member` is not 0; `cluster` is 0 if and only if the member may not vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The deployment that the member belongs to.
@@ -74,13 +74,13 @@ pub enum IdentityError {
     /// The disk failed.
     #[error("failed to read or write the member identity: {0}")]
     Disk(#[from] DiskError),
-    /// Written by a newer release.
+    /// The file was written by a newer release.
     #[error(
         "{IDENT_FILE} has format version {found}, but this release supports only versions up to \
          {FORMAT_VERSION}; run the newer release that wrote it"
     )]
     NewerFormat {
-        /// The format found.
+        /// The file's format version.
         found: u32,
     },
     /// The file is corrupt.
@@ -92,13 +92,13 @@ pub enum IdentityError {
         /// A description of the corruption.
         what: &'static str,
     },
-    /// There is a log without an identity.
+    /// The data directory contains a log but no identity file.
     #[error(
         "the member identity file {IDENT_FILE} is missing, but {directory} contains data; restore the \
          file, or remove the whole data directory to rejoin as a new member"
     )]
     Missing {
-        /// Where files were found.
+        /// The directory that contains the data.
         directory: &'static str,
     },
     /// The directory has etcd's data.
@@ -150,12 +150,12 @@ impl Identity {
 
     /// Like [`Identity::open`], but a member of a cluster may change its name.
     ///
-    /// It also keeps the group of its cluster's bootstrap, whatever `group` says: the other members know it by that one. A member without a
-    /// cluster is replaced by a new one when its name or group changes: it has voted for nothing, but other members may be about to
-    /// bootstrap a cluster with its id.
+    /// Such a member also keeps its original group regardless of `group`, because its peers identify it by that group.
+    /// A member without a cluster gets a new identity if its name or group changes: it has cast no votes, but its peers
+    /// may be about to bootstrap a cluster with its old ID.
     ///
     /// # Errors
-    /// [`IdentityError`]; the disk is unchanged then.
+    /// [`IdentityError`], in which case the disk is unchanged.
     pub fn open_renaming(
         disk: &dyn Disk,
         group: GroupId,
@@ -334,7 +334,7 @@ fn has(disk: &dyn Disk, name: &str) -> Result<bool, IdentityError> {
     Ok(disk.list("")?.iter().any(|found| found == name))
 }
 
-/// A log without an identity must not get a new one: its votes would count for a member that never cast them.
+/// Rejects a log without an identity. A new identity would inherit votes that it never cast.
 fn refuse_orphans(disk: &dyn Disk) -> Result<(), IdentityError> {
     for directory in OWNED_DIRECTORIES {
         if !disk.list(directory)?.is_empty() {

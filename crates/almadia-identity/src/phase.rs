@@ -2,7 +2,7 @@
 
 use almadia_metrics::MetricsWriter;
 
-/// The prefix of the errors of a member that is still starting; `almadia status` recognizes it.
+/// Error message prefix used while the member is starting. `almadia status` matches on it.
 pub const NOT_YET: &str = "this member does not serve yet: ";
 
 /// The lifecycle phase of a member.
@@ -20,7 +20,7 @@ pub enum Phase {
     Member,
     /// A stop was requested.
     Stopping,
-    /// A stop was requested and the target size is lower: the member is removed first.
+    /// A stop was requested during a scale-down, so the member leaves the cluster first.
     Leaving,
     /// The member was removed or replaced.
     Removed,

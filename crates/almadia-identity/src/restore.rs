@@ -19,13 +19,13 @@ use std::sync::Arc;
 pub struct RestoreOptions<'a> {
     /// The new cluster's group, from its token.
     pub group: GroupId,
-    /// The name of the member that gets this directory.
+    /// The name of the member to restore.
     pub name: String,
     /// All members with their peer URLs, this one included, in any order.
     pub members: Vec<(String, Vec<String>)>,
     /// The amount by which to bump the revision.
     pub revisions_more: u64,
-    /// Cancels watches from before the restore.
+    /// Whether to mark the revision as compacted, which cancels watches from before the restore.
     pub mark_compacted: bool,
     /// A deterministic, portable hash function from which the IDs are derived.
     pub digest: &'a dyn Fn(&[u8]) -> u64,
@@ -45,7 +45,7 @@ pub struct RestoredMember {
 /// Why the restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberRestoreError {
-    /// The directory is in use.
+    /// The data directory is not empty.
     #[error("the data directory is not empty (it contains {0}); empty it, or specify a new directory")]
     NotEmpty(String),
     /// The member's name is not in the member list.
@@ -111,7 +111,7 @@ pub fn restore_with(
     Ok(RestoredMember { identity, store })
 }
 
-/// Writes the log and the store of a new cluster of these members to an empty disk. The caller saves the identity afterwards.
+/// Writes the initial log and store of a new cluster to an empty disk. The caller must then save the identity.
 ///
 /// # Errors
 /// As [`restore`].
@@ -185,7 +185,7 @@ fn identity_of(wishes: &RestoreOptions<'_>, revision: i64) -> Result<Identity, M
     })
 }
 
-/// Creates a log that says that everything up to [`BOOTSTRAP_POSITION`] is in the store.
+/// Creates a log in which all entries up to [`BOOTSTRAP_POSITION`] are marked as already in the store.
 fn begin_log(disk: &Arc<dyn Disk>, life: Box<dyn FnMut() -> u64 + Send>) -> Result<(), MemberRestoreError> {
     // `step` returns the error of a failed write, too.
     let options = almadia_wal::Options::new(life, Box::new(|_| {}));

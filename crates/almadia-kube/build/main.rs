@@ -1,7 +1,7 @@
 //! Extracts the Kubernetes schema from the source of the crate `k8s-pb`.
 //!
-//! It writes two tables of words: `fields.txt` for `src/schema.rs` and `kinds.txt` for `src/kind.rs`. The source is the
-//! output of prost-build at a pinned version, so its form is regular; any other form fails the build.
+//! It writes two text tables: `fields.txt` for `src/schema.rs` and `kinds.txt` for `src/kind.rs`. The source is the
+//! output of prost-build at a pinned version, so its format is predictable. An unexpected format fails the build.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::{env, fs};
 
 use serde_json::Value;
 
-/// The words of `json-rules.txt`, by message.
+/// The rules from `json-rules.txt`, keyed by message name.
 type JsonRules = BTreeMap<String, Vec<&'static str>>;
 
 fn main() {
@@ -42,7 +42,7 @@ fn variable(name: &str) -> String {
     env::var(name).expect("cargo sets the variable")
 }
 
-/// Asks cargo for the source, which it downloads and verifies against `Cargo.lock` unless it is cached or vendored.
+/// Locates the crate's source via cargo, which downloads and verifies it (`Cargo.lock`) unless cached or vendored.
 fn source_directory() -> PathBuf {
     let metadata = |mode| {
         let mut cargo = Command::new(variable("CARGO"));
@@ -64,7 +64,7 @@ fn source_directory() -> PathBuf {
     Path::new(manifest.expect("k8s-pb is a dependency")).with_file_name("src")
 }
 
-/// All directories below `parent`, sorted so that the build is reproducible.
+/// Returns all directories below `parent`, sorted so that the build is reproducible.
 fn modules(parent: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(parent).expect("the source is readable").flatten();
     let children = entries.map(|entry| entry.path()).filter(|path| path.is_dir());
@@ -90,7 +90,7 @@ fn json_rules() -> JsonRules {
     rules
 }
 
-/// The name of the message on one line, and then one line for each field.
+/// Formats a message as a line with its name, followed by one line per field.
 fn message_lines(module: &Path, code: &str, rules: &JsonRules) -> String {
     let name = qualified(module, between(code, "", "{"));
     let rules = rules.get(&name).map_or(&[][..], Vec::as_slice);
@@ -98,7 +98,7 @@ fn message_lines(module: &Path, code: &str, rules: &JsonRules) -> String {
     format!("{name}\n") + &String::from_iter(fields.map(|field| field_line(module, field, rules)))
 }
 
-/// `NUMBER JSON-NAME SHAPE TYPE PRESENCE`, from code such as `string,optional,tag="1")]pubname:Option<String>,`.
+/// Converts code such as `string,optional,tag="1")]pubname:Option<String>,` to `NUMBER JSON-NAME SHAPE TYPE PRESENCE`.
 fn field_line(module: &Path, code: &str, rules: &[&str]) -> String {
     let number = between(code, "tag=\"", "\"");
     let rule = |mark| {
@@ -122,7 +122,7 @@ fn field_line(module: &Path, code: &str, rules: &[&str]) -> String {
     )
 }
 
-/// `GROUP VERSION KIND PLURAL SCOPE`.
+/// Formats a kind as `GROUP VERSION KIND PLURAL SCOPE`.
 fn kind_line(code: &str) -> String {
     let constant = |name| between(code, &format!("const{name}:&'staticstr=\""), "\"");
     let constants = ["GROUP", "VERSION", "KIND", "URL_PATH_SEGMENT"].map(constant);
@@ -133,7 +133,7 @@ fn kind_line(code: &str) -> String {
     )
 }
 
-/// The last three parts of a type's absolute path: `apps.v1.deployment`.
+/// Returns the last three segments of a type's absolute path, such as `apps.v1.deployment`.
 fn qualified(module: &Path, relative: &str) -> String {
     let mut parts = Vec::from_iter(module.iter().filter_map(|part| part.to_str()));
     for part in relative.split("::") {

@@ -40,8 +40,8 @@ pub(crate) enum Encoded<'a> {
     Document(Syntax, &'a [u8]),
 }
 
-/// The object as the API server returns it, but without `resourceVersion`, which is not stored. A protobuf field that
-/// the schema lacks is named `unknown field NUMBER`.
+/// Decodes the object as the API server returns it, but without `resourceVersion`, which is not stored. A protobuf
+/// field that the schema lacks is named `unknown field NUMBER`.
 pub fn decode(value: &[u8]) -> Result<Value> {
     let mut object = match Encoded::new(value)? {
         Encoded::Protobuf(envelope) => envelope.decode()?,
@@ -54,8 +54,8 @@ pub fn decode(value: &[u8]) -> Result<Value> {
     Ok(object)
 }
 
-/// Sets the field at a path of JSON names and list indexes, or removes it if `new` is `None`. All other fields keep
-/// their bytes, also those that the schema lacks. Nothing changes if the field's parent or the list item is missing.
+/// Sets the field at a path of JSON names and list indexes, or removes it if `new` is `None`. All other fields are
+/// preserved byte for byte, including unknown ones. Nothing changes if the field's parent or the list item is missing.
 ///
 /// `new` is a string, an integer, a boolean or a list of those.
 pub fn edit(value: &[u8], path: &[&str], new: Option<&Value>) -> Result<Vec<u8>> {
@@ -118,7 +118,7 @@ pub(crate) fn damaged(cause: impl ToString) -> DecodeError {
     DecodeError::Damaged(cause.to_string())
 }
 
-/// The depth of the next level.
+/// Increments the nesting depth, or fails at the limit.
 pub(crate) fn deeper(depth: usize) -> Result<usize> {
     match depth < DEPTH_MAX {
         true => Ok(depth + 1),
@@ -126,18 +126,18 @@ pub(crate) fn deeper(depth: usize) -> Result<usize> {
     }
 }
 
-/// Removes the field at a JSON pointer, whose last step is not escaped.
+/// Removes the field at a JSON pointer, whose last segment is not escaped.
 pub(crate) fn take(object: &mut Value, pointer: &str) -> Option<Value> {
     let (parent, name) = pointer.rsplit_once('/')?;
     object.pointer_mut(parent)?.as_object_mut()?.remove(name)
 }
 
-/// The items of a list; none for any other value.
+/// Returns the items of a list, or an empty slice for any other value.
 pub(crate) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// A string; empty for any other value.
+/// Returns the value as a string, or an empty string for any other type.
 pub(crate) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }

@@ -1,4 +1,4 @@
-//! Turns a stored object into a manifest from which `kubectl apply` creates it again.
+//! Converts a stored object to a manifest that `kubectl apply` can recreate it from.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ use crate::protobuf::UNKNOWN_FIELD;
 use crate::schema;
 use crate::view::{SERVER_FIELDS, remove_entries};
 
-/// The labels in which the API server repeats a Job's UID. It rejects a new Job that has another UID there.
+/// Labels that hold a Job's UID. The API server rejects a new Job if they do not match its UID.
 const JOB_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
 
 /// An object without the fields that the API server sets.
@@ -16,12 +16,12 @@ const JOB_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller
 pub struct Export {
     /// The input for `kubectl apply`.
     pub manifest: Value,
-    /// The fields that are left out because the schema lacks their names, such as `unknown field 99 in .spec`.
+    /// The fields omitted because they are not in the schema, such as `unknown field 99 in .spec`.
     pub omitted: Vec<String>,
 }
 
 impl Export {
-    /// Reads a stored value. Fails for a built-in kind that the schema lacks, of which only the metadata would remain.
+    /// Exports a stored value. Fails for a built-in kind missing from the schema, as only its metadata would remain.
     pub fn new(value: &[u8]) -> Result<Self> {
         let (mut manifest, mut omitted) = (decode(value)?, Vec::new());
         for pointer in SERVER_FIELDS.into_iter().chain(["/metadata/deletionTimestamp"]) {

@@ -4,12 +4,12 @@ use std::sync::LazyLock;
 
 use crate::encoding::{decode, items, text};
 
-/// The directory of CustomResourceDefinitions.
+/// The key directory of CustomResourceDefinitions.
 pub const DEFINITIONS: &str = "apiextensions.k8s.io/customresourcedefinitions";
-/// The directory of Namespaces.
+/// The key directory of Namespaces.
 pub const NAMESPACES: &str = "namespaces";
 
-/// The built-in kinds whose directory is not their plural.
+/// The built-in kinds whose key directory differs from their plural name.
 const DIRECTORIES: [(&str, &str); 7] = [
     ("apiservices", "apiregistration.k8s.io/apiservices"),
     ("customresourcedefinitions", DEFINITIONS),
@@ -20,7 +20,7 @@ const DIRECTORIES: [(&str, &str); 7] = [
     ("services", "services/specs"),
 ];
 
-/// Short names are not part of the schema. `scripts/kubernetes/read.py` compares these with an API server's.
+/// kubectl's short names, which the schema lacks. `scripts/kubernetes/read.py` checks them against an API server.
 const SHORT_NAMES: [(&str, &str); 29] = [
     ("certificatesigningrequests", "csr"),
     ("configmaps", "cm"),
@@ -78,7 +78,7 @@ pub struct Kind {
     pub kind: String,
     /// The plural name used in URLs, such as `networkpolicies`.
     pub plural: String,
-    /// The directory of its keys.
+    /// The key directory under which objects of this kind are stored.
     pub resource: String,
     /// Whether its objects belong to a namespace.
     pub is_namespaced: bool,
@@ -95,18 +95,18 @@ pub enum KindError {
     /// No kind has this name.
     #[error("'{0}' is neither a built-in kind nor the kind of a stored CustomResourceDefinition")]
     Unknown(String),
-    /// The text, and the full names of the kinds that it matches.
+    /// The name matches several kinds. Contains the name and the full names of the matches.
     #[error("the kind '{}' is ambiguous: specify {}", .0, .1.join(" or "))]
     Ambiguous(String, Vec<String>),
 }
 
 impl Kind {
-    /// The kinds of the schema.
+    /// Returns the built-in kinds from the schema.
     pub fn built_in() -> &'static [Self] {
         &BUILT_IN
     }
 
-    /// The kind that a stored CustomResourceDefinition defines.
+    /// Returns the kind that a stored CustomResourceDefinition defines.
     pub fn from_definition(value: &[u8]) -> Option<Self> {
         let definition = decode(value).ok()?;
         let (spec, names) = (&definition["spec"], &definition["spec"]["names"]);
@@ -129,8 +129,8 @@ impl Kind {
         })
     }
 
-    /// Finds `NAME`, `NAME.GROUP` or `NAME.VERSION.GROUP` in any case, where the group may be abbreviated. A built-in
-    /// kind has precedence, as in kubectl, unless it is not yet stable and thus disabled by default.
+    /// Finds `NAME`, `NAME.GROUP` or `NAME.VERSION.GROUP` case-insensitively, where the group may be abbreviated. A
+    /// built-in kind has precedence, as in kubectl, unless it is not yet stable and thus disabled by default.
     pub fn find<'a>(text: &str, custom: &'a [Self]) -> Result<&'a Self, KindError> {
         let text = text.trim().to_lowercase();
         let (name, suffix) = text.split_once('.').unwrap_or((&text, ""));
@@ -153,7 +153,7 @@ impl Kind {
         }
     }
 
-    /// Whether it has a version that is neither alpha nor beta.
+    /// Returns whether the kind has a version that is neither alpha nor beta.
     pub fn is_stable(&self) -> bool {
         self.versions
             .iter()
@@ -165,7 +165,7 @@ impl Kind {
         names.any(|own| own.eq_ignore_ascii_case(name))
     }
 
-    /// Whether `[VERSION.]GROUP` is only the beginning of the group; `None` if it does not match.
+    /// Returns whether `[VERSION.]GROUP` abbreviates this kind's group, or `None` if it does not match at all.
     fn abbreviates_group(&self, suffix: &str) -> Option<bool> {
         let (first, rest) = suffix.split_once('.').unwrap_or((suffix, ""));
         let group = if self.versions.iter().any(|version| version == first) {

@@ -4,13 +4,13 @@ use std::fmt;
 
 use crate::Kind;
 
-/// The keys below an API server's `--etcd-prefix`.
+/// The key layout under an API server's `--etcd-prefix`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     prefix: String,
 }
 
-/// The parts of an object's key. It is displayed as kubectl accepts it, without the namespace and without escaping.
+/// The components of an object's key. Displays in kubectl's syntax, unescaped and without the namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct ObjectKey<'a> {
@@ -23,7 +23,7 @@ pub struct ObjectKey<'a> {
 }
 
 impl Layout {
-    /// Accepts the prefix with or without its slashes, as the API server does.
+    /// Creates a layout. Leading and trailing slashes in `prefix` are optional, as in the API server.
     pub fn new(prefix: &str) -> Self {
         let prefix = match prefix.trim().trim_matches('/') {
             "" => "/".to_owned(),
@@ -32,17 +32,17 @@ impl Layout {
         Self { prefix }
     }
 
-    /// The prefix of all keys, with a slash at both ends.
+    /// Returns the prefix of all keys, with a slash at both ends.
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// The prefix of all objects of a kind.
+    /// Returns the prefix of all objects of a kind.
     pub fn directory(&self, resource: &str) -> String {
         format!("{}{resource}/", self.prefix)
     }
 
-    /// The key of an object.
+    /// Returns the key of an object.
     pub fn key(&self, object: ObjectKey<'_>) -> String {
         let directory = self.directory(object.resource);
         match object.namespace {
@@ -68,7 +68,7 @@ impl Layout {
 }
 
 impl<'a> ObjectKey<'a> {
-    /// Joins the parts without checking them.
+    /// Creates a key from its components without validating them.
     pub fn new(resource: &'a str, namespace: Option<&'a str>, name: &'a str) -> Self {
         Self {
             resource,
@@ -77,7 +77,7 @@ impl<'a> ObjectKey<'a> {
         }
     }
 
-    /// The kind as kubectl accepts it: `deployment` or `widgets.example.com`.
+    /// Returns the kind as kubectl accepts it: `deployment` or `widgets.example.com`.
     pub fn kind_name(&self) -> String {
         let built_in = Kind::built_in()
             .iter()
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_split_and_joined() {
+    fn object_keys_round_trip() {
         let layout = Layout::new(" registry/\n");
         for (path, namespace, shown) in [
             ("namespaces/shop", None, "namespace/shop"),

@@ -1,7 +1,7 @@
 //! Reads and edits Kubernetes objects as the API server stores them.
 //!
-//! A stored value is protobuf, JSON or CBOR, or it is encrypted. No value makes a function panic or recurse without a
-//! limit. The crate does no I/O, and never runs inside a member.
+//! A stored value is protobuf, JSON or CBOR, or it is encrypted. No input can cause a panic or unbounded recursion. The
+//! crate does no I/O, and never runs inside a member.
 
 mod document;
 mod encoding;

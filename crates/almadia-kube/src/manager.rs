@@ -6,8 +6,8 @@ use serde_json::{Map, Value};
 
 use crate::encoding::{items, text};
 
-/// The field managers that wrote `new`, such as `kubectl-edit`. `old` is `null` for a creation. The result is empty
-/// if `managedFields` does not tell, as after an update that only removes fields.
+/// Returns the field managers that wrote `new`, such as `kubectl-edit`. `old` is `null` for a creation. The result is
+/// empty if `managedFields` is inconclusive, as after an update that only removes fields.
 pub fn field_managers(old: &Value, new: &Value) -> Vec<String> {
     let [before, after] = [old, new].map(|object| items(&object["metadata"]["managedFields"]));
     // The entries of other managers change too when they lose fields, but they keep their time.
@@ -30,7 +30,7 @@ pub fn field_managers(old: &Value, new: &Value) -> Vec<String> {
     names.into_iter().filter(|name| !name.is_empty()).collect()
 }
 
-/// Whether a set of fields in the format `FieldsV1` includes a field that has a new value.
+/// Returns whether a set of fields in the format `FieldsV1` includes a field that has a new value.
 fn owns_change(set: &Value, old: &Value, new: &Value) -> bool {
     match set.as_object().filter(|members| !members.is_empty()) {
         _ if old == new || new.is_null() => false,

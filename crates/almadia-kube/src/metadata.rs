@@ -34,7 +34,7 @@ pub struct Metadata {
     pub uid: String,
     pub generation: i64,
     pub owners: Vec<OwnerReference>,
-    /// Whether it has a `deletionTimestamp`.
+    /// Whether the object has a `deletionTimestamp`.
     pub is_terminating: bool,
     pub finalizers: Vec<String>,
     pub labels: BTreeMap<String, String>,
@@ -53,7 +53,7 @@ pub struct OwnerReference {
     pub is_controller: bool,
 }
 
-/// The metadata that explains a deletion, small and quick enough to keep for millions of versions.
+/// The metadata needed to determine why an object was deleted. Cheap enough to parse and keep for millions of versions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Ownership {
@@ -67,7 +67,7 @@ pub struct Ownership {
 }
 
 impl Metadata {
-    /// Reads a stored value.
+    /// Parses the metadata of a stored value.
     pub fn parse(value: &[u8]) -> Result<Self> {
         let head = Encoded::new(value)?.head(&[&OWNERSHIP_FIELDS[..], &OTHER_FIELDS].concat())?;
         let owner = |owner: &Value| OwnerReference {
@@ -96,14 +96,14 @@ impl Metadata {
         })
     }
 
-    /// Whether one of the owners is its controller.
+    /// Returns whether one of the owners is the object's controller.
     pub fn is_controlled(&self) -> bool {
         self.owners.iter().any(|owner| owner.is_controller)
     }
 }
 
 impl Ownership {
-    /// Reads a stored value. For protobuf, it allocates no memory.
+    /// Parses the ownership metadata of a stored value. Does not allocate for protobuf.
     pub fn parse(value: &[u8]) -> Result<Self> {
         let head = match Encoded::new(value)? {
             Encoded::Protobuf(envelope) => return Self::from_protobuf(envelope.metadata),

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 pub(crate) const OBJECT_META: &str = "meta.v1.objectmeta";
-/// The message for an unknown kind: every kind has its metadata in the same field.
+/// Fallback message type for unknown kinds. All kinds store their metadata in the same field.
 const ANY_OBJECT: &str = "meta.v1.partialobjectmetadata";
 
 static MESSAGES: LazyLock<HashMap<&str, Vec<Field>>> = LazyLock::new(|| {
@@ -27,7 +27,7 @@ pub(crate) struct Field {
     /// The name in JSON.
     pub name: &'static str,
     pub shape: Shape,
-    /// A scalar type of protobuf, or a message as `group.version.name` in lower case.
+    /// The field's type: a protobuf scalar, or a message as lowercase `group.version.name`.
     pub content: &'static str,
     pub presence: Presence,
 }
@@ -52,12 +52,12 @@ pub(crate) enum Presence {
     Inline,
 }
 
-/// The fields of a message; none for a scalar.
+/// Returns the fields of a message; none for a scalar.
 pub(crate) fn fields(message: &str) -> &'static [Field] {
     MESSAGES.get(message).map_or(&[], Vec::as_slice)
 }
 
-/// The message of a kind, if the schema has it.
+/// Returns the message type of a kind, if it is in the schema.
 pub(crate) fn find_message(api_version: &str, kind: &str) -> Option<&'static str> {
     let (group, version) = api_version.split_once('/').unwrap_or(("core", api_version));
     let package = match group.split_once('.') {
@@ -71,7 +71,7 @@ pub(crate) fn find_message(api_version: &str, kind: &str) -> Option<&'static str
     MESSAGES.get_key_value(&*name).map(|(name, _)| *name)
 }
 
-/// The message with which an object of this kind is read.
+/// Returns the message type used to decode objects of this kind.
 pub(crate) fn message_of(api_version: &str, kind: &str) -> &'static str {
     find_message(api_version, kind).unwrap_or(ANY_OBJECT)
 }

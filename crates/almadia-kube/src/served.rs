@@ -1,4 +1,4 @@
-//! Repeats the conversions that the API server makes between reading an object and serving it.
+//! Reproduces the conversions that the API server makes between reading an object and serving it.
 
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ const SHARED_FIELDS: [(&str, &str); 4] = [
     ("/selectableFields", "selectableFields"),
 ];
 
-/// A definition with more versions stays as it is stored, because each version gets a copy of the schema.
+/// Maximum number of versions in a CRD that is converted, because each version gets a copy of the schema.
 const VERSIONS_MAX: usize = 64;
 
 /// Converts an object to its served form, which for most kinds equals the stored form.
@@ -37,7 +37,7 @@ pub(crate) fn convert(object: &mut Value) {
     }
 }
 
-/// The API server still stores a CustomResourceDefinition as `v1beta1`, which it no longer accepts from clients.
+/// Converts a CRD from `v1beta1`, which the API server still uses for storage but no longer accepts from clients.
 fn upgrade_definition(object: &mut Value) {
     object["apiVersion"] = "apiextensions.k8s.io/v1".into();
     let spec = &mut object["spec"];

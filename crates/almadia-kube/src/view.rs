@@ -16,7 +16,7 @@ pub(crate) const SERVER_FIELDS: [&str; 8] = [
     "/metadata/uid",
 ];
 
-/// Annotations that only repeat or count other changes.
+/// Annotations that only duplicate or count other changes.
 const BOOKKEEPING_ANNOTATIONS: [&str; 4] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     "deployment.kubernetes.io/revision",
@@ -24,10 +24,10 @@ const BOOKKEEPING_ANNOTATIONS: [&str; 4] = [
     "endpoints.kubernetes.io/last-change-trigger-time",
 ];
 
-/// The fields of a Secret that are shown.
+/// The fields of a Secret that are not redacted.
 const PUBLIC_FIELDS: [&str; 5] = ["apiVersion", "immutable", "kind", "metadata", "type"];
 
-/// Removes the status, and the metadata that changes as a side effect. The deletion mark stays.
+/// Removes the status, and the metadata that changes as a side effect. Keeps `deletionTimestamp`.
 pub fn hide_bookkeeping(object: &mut Value) {
     for pointer in SERVER_FIELDS {
         take(object, pointer);

@@ -19,7 +19,7 @@ pub(crate) enum Payload<'a> {
     Bytes(&'a [u8]),
 }
 
-/// The records of a message. An error is the last item.
+/// Iterates over the records of a message, and stops after the first error.
 pub(crate) fn records(mut message: &[u8]) -> impl Iterator<Item = Result<Record<'_>>> {
     std::iter::from_fn(move || {
         let record = (!message.is_empty()).then(|| first_record(message))?;
@@ -28,7 +28,7 @@ pub(crate) fn records(mut message: &[u8]) -> impl Iterator<Item = Result<Record<
     })
 }
 
-/// The last payload of each of these fields.
+/// Returns the payload of the last occurrence of each field in `numbers`.
 pub(crate) fn pick<const N: usize>(message: &[u8], numbers: [u32; N]) -> Result<[Option<Payload<'_>>; N]> {
     let mut payloads = [None; N];
     for record in records(message) {
@@ -40,7 +40,7 @@ pub(crate) fn pick<const N: usize>(message: &[u8], numbers: [u32; N]) -> Result<
     Ok(payloads)
 }
 
-/// The content of a string or a message; empty if the field is missing.
+/// Returns the content of a string or a message; empty if the field is missing.
 pub(crate) fn bytes(payload: Option<Payload<'_>>) -> Result<&[u8]> {
     match payload {
         None => Ok(&[]),
@@ -49,7 +49,7 @@ pub(crate) fn bytes(payload: Option<Payload<'_>>) -> Result<&[u8]> {
     }
 }
 
-/// Replaces invalid UTF-8, as the API server does in JSON.
+/// Decodes a string field, replacing invalid UTF-8, as the API server does in JSON.
 pub(crate) fn string(payload: Option<Payload<'_>>) -> Result<String> {
     Ok(String::from_utf8_lossy(bytes(payload)?).into_owned())
 }

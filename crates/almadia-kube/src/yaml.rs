@@ -1,7 +1,7 @@
-//! Writes YAML that kubectl reads back unchanged, and that cannot control a terminal.
+//! Writes YAML that round-trips through kubectl and is safe to print to a terminal.
 //!
 //! `yaml_serde` does neither: it writes YAML 1.2, whereas kubectl reads YAML 1.1, in which `no` and `1_000` are not
-//! strings, and it leaves the marks that reverse the direction of text unescaped.
+//! strings, and it leaves Unicode bidirectional control characters unescaped.
 
 use serde_json::Value;
 
@@ -10,14 +10,14 @@ const KEYWORDS: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false"
 /// YAML requires the explicit form `? KEY` for keys of more than 1024 characters.
 const IMPLICIT_KEY_BYTES_MAX: usize = 1000;
 
-/// The value in kubectl's layout, with a line break at the end.
+/// Formats a value as kubectl-style YAML with a trailing newline.
 pub fn to_yaml(value: &Value) -> String {
     let mut out = String::new();
     write(value, 0, &mut out);
     out
 }
 
-/// Continues the current line. Further lines begin with `indent` spaces.
+/// Writes a value starting on the current line. Subsequent lines are indented by `indent` spaces.
 fn write(value: &Value, indent: usize, out: &mut String) {
     let margin = " ".repeat(indent);
     let margins = std::iter::once("").chain(std::iter::repeat(&*margin));
@@ -57,7 +57,7 @@ fn fits_block(text: &str) -> bool {
             .all(|letter| is_printable(letter) || matches!(letter, '\n' | '\t'))
 }
 
-/// Writes a text line by line, so that a diff shows the changed lines.
+/// Writes a string as a block scalar, so that a diff shows the changed lines.
 fn write_block(text: &str, margin: &str, out: &mut String) {
     let indentation = if text.starts_with([' ', '\t', '\n']) {
         "2"
@@ -90,7 +90,7 @@ fn scalar(text: &str) -> String {
     quoted + "\""
 }
 
-/// Whether the text certainly needs no quotes.
+/// Returns true only if the string is safe to write unquoted.
 fn is_plain(text: &str) -> bool {
     let is_numeric = |letter: char| letter.is_ascii_hexdigit() || "xXoOtTzZ_+-.,: ".contains(letter);
     let begins_as_text = match text.as_bytes() {

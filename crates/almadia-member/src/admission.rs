@@ -18,17 +18,17 @@ use rate::{RateCharge, RateLimiter};
 use std::sync::Mutex;
 use tokio::time::Instant;
 
-/// Lease grants may use the reserve only at this rate, so that a flood of them cannot spend it.
+/// Rate limit for lease grants that use reserved space, so that a flood of grants cannot exhaust it.
 const RESERVED_GRANTS_PER_SECOND: u64 = 10;
 
 /// An error from submitting a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SubmitError {
-    /// A cause that does not depend on the command's keys.
+    /// The proposal failed for a reason unrelated to the command's keys.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The writes to a prefix exceed its rate. The command was not applied.
+    /// A prefix's write rate limit was exceeded. The command was not applied.
     #[error(
         "rate limit exceeded for prefix \"{}\": the limit is {writes_per_second} writes per second",
         prefix.escape_ascii()
@@ -39,7 +39,7 @@ pub enum SubmitError {
         /// The quota's rate limit.
         writes_per_second: u64,
     },
-    /// Disk space or memory is short, and the command has low priority. It was not applied.
+    /// Disk space or memory is low, and the command has low priority. It was not applied.
     #[error(
         "database space is low: writes to the low-priority prefix \"{}\" are rejected",
         prefix.escape_ascii()
@@ -64,13 +64,13 @@ impl From<SubmitError> for ProposeError {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WriteClass {
     pub(crate) priority: Priority,
-    /// The command is rejected if only the reserve is left when its turn comes.
+    /// Whether to reject the command if only reserved space remains when it is dequeued.
     pub(crate) yields_to_reserve: bool,
-    /// An upper estimate of the keys that the command visits.
+    /// An upper estimate of the number of keys that the command visits.
     pub(crate) visited_keys: u64,
 }
 
-/// The gate and the rate limits of one member.
+/// A member's admission control state: the free space check and the rate limiters.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     gate: SpaceGate,
@@ -79,7 +79,7 @@ pub(crate) struct Admission {
     rejected: RejectedWrites,
 }
 
-/// The rejected writes of this member's own clients, by cause.
+/// Counters of rejected writes from this member's clients, by cause.
 #[derive(Debug, Default)]
 struct RejectedWrites {
     overload: Counter,
@@ -94,7 +94,7 @@ impl Admission {
         &self.gate
     }
 
-    /// Checks the command of one of this member's clients.
+    /// Runs admission checks on a command from a client of this member.
     pub(crate) fn admit(&self, command: &Command, view: &View) -> Result<WriteClass, ProposalFailure> {
         self.check(command, view, self.gate.local_access())
             .map(|class| WriteClass {
@@ -107,7 +107,7 @@ impl Admission {
             })
     }
 
-    /// Checks a follower's proposal on the leader. All writes pass here, so a rate holds for the whole cluster.
+    /// Checks a forwarded proposal. All writes go through the leader, so rate limits apply cluster-wide.
     pub(crate) fn admit_forwarded(&self, proposal: &Proposal, view: &View) -> Result<(), Rejection> {
         let access = self.gate.access();
         if access <= Access::NoLowPriority && view.quotas().is_empty() {
@@ -180,7 +180,7 @@ impl Admission {
         grants.take(&[charge], Priority::Normal, Instant::now())
     }
 
-    /// Counts the failure of an encoded entry, and names the prefix that caused it.
+    /// Counts a failed proposal, and converts it to an error that names the responsible prefix.
     pub(crate) fn explain(&self, failure: ProposalFailure, entry: Bytes, view: &View) -> SubmitError {
         let kind = || Entry::decode_bytes(entry).ok()?.command.kind;
         let error = match failure {
@@ -215,7 +215,7 @@ impl Admission {
         error
     }
 
-    /// Counts a command that the store has rejected for lack of space: by an alarm, or else by a quota.
+    /// Counts a command that the store has rejected for lack of space, due to an alarm or else a quota.
     pub(crate) fn count_refusal(&self, view: &View) {
         match view.alarms().is_raised(almadia_command::AlarmKind::NoSpace) {
             true => self.rejected.no_space.inc(),

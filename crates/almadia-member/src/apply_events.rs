@@ -1,7 +1,7 @@
 //! Passes applied batches to the tasks that wait for their results.
 //!
-//! A batch goes from the consensus runtime to the clients' runtime in one message, so that callers are woken where they run. A batch that
-//! concerns no caller on this member wakes no task. This module decides nothing: see `waiters.rs`.
+//! Each batch is sent from the consensus runtime to the client runtime as one message, so that callers are woken on
+//! their own runtime. A batch without local callers wakes no task. `waiters.rs` determines each caller's outcome.
 
 use crate::waiters::ProposalWaiters;
 use almadia_command::{LogIndex, Term, Ticket};
@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{mpsc, watch};
 
-/// The results of applying, for the tasks that wait for them.
+/// Handles for awaiting the results of applied entries.
 pub(crate) struct AppliedUpdates {
     /// The callers that wait for an outcome.
     pub(crate) waiters: Arc<ProposalWaiters>,
-    /// The last applied index; its view is published before.
+    /// The last applied index. It is updated after the corresponding view is published.
     pub(crate) applied: watch::Receiver<LogIndex>,
-    /// Counts the snapshots that replaced entries.
+    /// The number of snapshots installed.
     pub(crate) installed: watch::Receiver<u64>,
 }
 
@@ -54,7 +54,7 @@ fn connect(
 struct BatchSink {
     waiters: Arc<ProposalWaiters>,
     batches: mpsc::UnboundedSender<AppliedBatch>,
-    /// The term of the last batch that was sent on. Only one worker applies, so there is no race for it.
+    /// The term of the last forwarded batch. Only the single apply worker updates it, so there is no race.
     last_term: AtomicU64,
     applied: watch::Sender<LogIndex>,
     installed: watch::Sender<u64>,

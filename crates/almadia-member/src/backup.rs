@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The longest wait for a quorum before a snapshot. Well below the 5 s after which clients give up: a member without a quorum must still
-/// deliver its data.
+/// Maximum time to wait for a quorum before taking a snapshot. It is well below the usual 5 s client timeout, because a
+/// member without a quorum must still be able to serve its data.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(2);
 
 /// A warning for the operator that a snapshot may not contain all acknowledged writes.
@@ -41,7 +41,8 @@ impl fmt::Display for UnconfirmedSnapshot {
 }
 
 impl Member {
-    /// Waits until a snapshot of this member has every write that was acknowledged before this call. Call it before [`Member::backup`].
+    /// Waits until a snapshot of this member has every write that was acknowledged before this call. Call it before
+    /// [`Member::backup`].
     ///
     /// # Errors
     /// [`UnconfirmedSnapshot`] without a quorum. A snapshot is then still a consistent state of committed entries.

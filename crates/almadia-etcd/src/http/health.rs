@@ -27,11 +27,10 @@ static READY: [Check; 6] = [
     Check::NonLearner,
 ];
 
-/// A single health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Check {
     NotStopping,
-    /// The disk performs about as well as those of a majority.
+    /// The disk is not significantly less healthy than the disks of a majority of members.
     Disk,
     /// The member can read its own state. This needs no quorum, because quorum loss must not trigger a restart.
     View,
@@ -46,7 +45,7 @@ pub(super) enum Check {
 pub(super) enum ProbeKind {
     /// `/health`.
     Health,
-    /// `/livez`, `/readyz`, or one check below them.
+    /// `/livez`, `/readyz`, or a subpath that selects a single check.
     Checks(&'static str, &'static [Check]),
 }
 
@@ -116,7 +115,7 @@ pub(super) fn answer(is_healthy: bool, reason: &str) -> Response<Body> {
     }
 }
 
-/// Returns the reason why the member is unhealthy, in etcd's words.
+/// Returns the reason why the member is unhealthy, using etcd's error text.
 async fn unhealthy<B: Backend>(shared: &Shared<B>, query: Query<'_>, serializable: bool) -> Option<String> {
     let alarms = shared.backend.active_alarms();
     let raised = alarms
@@ -141,7 +140,7 @@ async fn unhealthy<B: Backend>(shared: &Shared<B>, query: Query<'_>, serializabl
     (!serializable && shared.backend.awaits_vote()).then(|| AWAITS_VOTE.to_owned())
 }
 
-/// Returns the problem that makes the member unready, if it has one.
+/// Returns the disk problem that fails the readiness check, if any.
 fn disk_problem<B: Backend>(shared: &Shared<B>) -> Option<HealthProblem> {
     let health = shared.backend.health();
     health.problem.filter(|_| !health.is_ready())

@@ -1,6 +1,6 @@
 //! Serves HTTP next to gRPC on the client port: JSON gateway, health, version, metrics, console.
 //!
-//! Requests that are not clearly gRPC ([`crate::transport::wire::is_grpc`]) come here. Nothing is kept between them.
+//! Handles every request that [`crate::transport::wire::is_grpc`] does not match. No state is kept between requests.
 
 mod access;
 pub(crate) mod console;
@@ -93,7 +93,7 @@ fn no_such_page() -> Response<Body> {
     text_response(StatusCode::NOT_FOUND, "404 page not found\n".to_owned())
 }
 
-/// Pages for supervisors and tools.
+/// An HTTP endpoint for monitoring and tools.
 enum Page {
     Metrics,
     Version,
@@ -184,7 +184,7 @@ impl HttpBody for FullBody {
     }
 }
 
-/// `/version`: the etcd release that Almadia follows. Clients ask for it before anything else.
+/// Serves `/version`, which reports the emulated etcd release. Clients request it first.
 fn version<B: Backend>(shared: &Shared<B>) -> Response<Body> {
     let downgrade_target = shared.backend.downgrade_target();
     let version = cluster_version(&downgrade_target, &shared.config);
@@ -201,7 +201,7 @@ pub(crate) fn version_json(server: &str, cluster: &str) -> String {
     )
 }
 
-/// `/debug/vars`: the state of consensus under etcd's name. etcd's numbers about Go's memory have no counterpart here.
+/// Serves `/debug/vars`: the Raft status under etcd's variable name. etcd's Go memory statistics are omitted.
 fn vars<B: Backend>(shared: &Shared<B>) -> Response<Body> {
     let status = shared.backend.raft_status();
     let state = if status.is_leader {

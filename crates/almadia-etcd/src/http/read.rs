@@ -1,10 +1,10 @@
 //! Converts JSON to an encoded message, guided by the message's descriptor.
 //!
-//! It accepts what etcd's gateways have accepted in all releases: field names as in the protocol file or in camel case,
+//! It accepts what etcd's gateways have accepted in all releases: field names as in the proto file or in camel case,
 //! 64-bit numbers as strings or numbers, enums by name or number, bytes in either base64 alphabet with or without
-//! padding, the members of a choice (`oneof`) flat or inside the object that Go's first gateway put around them
-//! (`"TargetUnion"`, `"Request"`). Unknown fields and enum names are ignored. It writes while it reads and builds no
-//! tree, so its memory is bounded by the length of the JSON.
+//! padding, `oneof` variants either flat or in the wrapper object of the original Go gateway (`"TargetUnion"`,
+//! `"Request"`). Unknown fields and enum names are ignored. The conversion is streaming and builds no tree, so memory
+//! use is bounded by the length of the JSON.
 
 use base64::Engine;
 use base64::alphabet;
@@ -27,7 +27,7 @@ const LENGTH_DELIMITED: u32 = 2;
 /// Largest magnitude up to which a 64-bit float represents every integer exactly.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// Characters of an invalid value that an error quotes.
+/// Maximum number of characters of an invalid value to quote in an error.
 const SHOWN_CHARACTERS: usize = 40;
 
 /// Converts `json` to an encoded message.
@@ -77,7 +77,7 @@ impl<'de> Visitor<'de> for MessageSeed<'_> {
     }
 }
 
-/// The fields of one message while they are read.
+/// Parser state for the fields of one message.
 struct Fields<'a> {
     kind: &'a MessageDescriptor,
     into: &'a mut Vec<u8>,
@@ -341,7 +341,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
     }
 }
 
-/// Returns whether it is a whole number that a 64-bit float holds exactly.
+/// Returns whether `value` is an integer that an `f64` represents exactly.
 fn is_whole(value: f64) -> bool {
     value.fract() == 0.0 && value.abs() <= EXACT_MAX
 }
@@ -371,8 +371,8 @@ fn put_varint(into: &mut Vec<u8>, mut bits: u64) {
     into.push(bits as u8);
 }
 
-/// Returns whether two spellings mean the same name of a choice (`oneof`) or its member: as in the protocol file
-/// (`request_put`), in camel case (`requestPut`), or as Go calls it (`RequestPut`).
+/// Returns whether two names refer to the same `oneof` or variant, in snake case (`request_put`), camel case
+/// (`requestPut`) or Go's Pascal case (`RequestPut`).
 fn same_name(one: &str, other: &str) -> bool {
     letters(one).eq(letters(other))
 }

@@ -279,7 +279,7 @@ proptest! {
     }
 
     #[test]
-    fn output_never_exceeds_arbitrary_input(json: Vec<u8>) {
+    fn output_size_is_bounded_by_input_size(json: Vec<u8>) {
         let route = routes::find("kv/txn").unwrap();
         if let Ok(bytes) = message(&json, &route.input) {
             prop_assert!(bytes.len() <= json.len());

@@ -1,7 +1,7 @@
 //! Splits a gateway request's body into JSON objects and converts each to a gRPC message.
 //!
-//! It reads no further than it is polled. Size and time of an object, and the memory of unfinished ones, are bounded as
-//! for gRPC.
+//! The body is read on demand. The gRPC limits on message size, receive time and memory for partial messages apply to
+//! each object.
 
 use super::read;
 use super::routes::Route;
@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tonic::Status;
 
-/// The objects of a request's body.
+/// Reads JSON objects from a request body.
 pub(super) struct Objects {
     reader: MessageReader,
     route: &'static Route,
@@ -102,12 +102,12 @@ impl HttpBody for Calls {
     }
 }
 
-/// Finds the end of the first JSON object by brackets and strings; whether it is valid JSON is checked when it is
-/// complete. Remembers its position, so that each byte is scanned once.
+/// Finds the end of the first JSON object by tracking brackets and strings. The object is validated only once it is
+/// complete. The scan is resumable, so each byte is scanned once.
 #[derive(Default)]
 struct Scan {
     looked: usize,
-    /// Open brackets; 0 before the object.
+    /// Bracket nesting depth, which is 0 before the object starts.
     depth: usize,
     in_string: bool,
     is_escaped: bool,
@@ -160,7 +160,7 @@ impl Scan {
 mod tests {
     use super::*;
 
-    /// Objects found when the bytes arrive in pieces of this size.
+    /// Returns the objects parsed from `text` when it arrives in chunks of `piece` bytes.
     fn found(text: &str, piece: usize) -> Result<Vec<String>, String> {
         let (mut gathered, mut scan, mut objects) = (BytesMut::new(), Scan::default(), Vec::new());
         for chunk in text.as_bytes().chunks(piece) {

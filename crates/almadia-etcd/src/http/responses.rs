@@ -17,14 +17,14 @@ use std::time::Duration;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// Size from which a message counts as large.
+/// Size threshold for large messages.
 const LONG_BYTES: usize = PIECE_BYTES;
 
-/// Memory for each byte of a message: the message, its JSON, which is mostly base64, and the spare capacity of a
-/// growing buffer.
+/// Bytes of memory to reserve per message byte. Covers the message, its JSON encoding (mostly base64) and spare buffer
+/// capacity.
 const TEXT_BYTES: u64 = 4;
 
-/// The gRPC response of a method, to be converted.
+/// A gRPC response body to convert to JSON.
 pub(super) struct GrpcMessages {
     pub(super) body: Body,
     pub(super) route: &'static Route,
@@ -49,8 +49,8 @@ impl GrpcMessages {
         Ok(shown)
     }
 
-    /// One line per message: `{"result":…}`, and `{"error":…}` for an error at the end. Waits for the first message:
-    /// until then an error becomes an HTTP status, which clients check first.
+    /// Converts a stream to one `{"result":…}` line per message, and a final `{"error":…}` line on failure. Waits for
+    /// the first message so that an early error can set the HTTP status, which clients check first.
     ///
     /// # Errors
     /// The error that the method responded with instead of a first message.
@@ -190,7 +190,7 @@ impl HttpBody for Lines {
     }
 }
 
-/// prost-reflect's mapping: names as in the protocol file, bytes in base64, 64-bit numbers as strings, enums by name, defaults left out.
+/// JSON mapping: proto field names, base64 bytes, 64-bit integers as strings, enums by name, and defaults omitted.
 const OPTIONS: SerializeOptions = SerializeOptions::new()
     .use_proto_field_name(true)
     .stringify_64_bit_integers(true)
@@ -199,7 +199,7 @@ const OPTIONS: SerializeOptions = SerializeOptions::new()
 /// Appends the message as JSON.
 ///
 /// # Errors
-/// Only for bytes that are not the method's message: a bug of this crate, reported to the client.
+/// Fails if `bytes` is not a message of this type. That is a bug in this crate, and is reported to the client.
 fn show(bytes: Bytes, kind: &MessageDescriptor, into: &mut Vec<u8>) -> Result<(), Status> {
     let wrong = |error: &dyn std::fmt::Display| {
         Status::internal(format!("failed to encode the response as JSON: {error}"))

@@ -1,6 +1,6 @@
-//! Maps the gateway's paths to gRPC methods, by the annotations of etcd's protocol files.
+//! Maps gateway paths to gRPC methods according to the annotations in etcd's proto files.
 //!
-//! Paths are compared as they are: nothing is decoded, joined or shortened.
+//! Paths are matched literally, without percent-decoding or normalization.
 
 use crate::services::reflection;
 use prost_reflect::{DescriptorPool, MessageDescriptor, MethodDescriptor};
@@ -10,10 +10,10 @@ use std::sync::LazyLock;
 /// The current path prefix of the gateway and its two legacy prefixes.
 pub(super) const PREFIXES: [&str; 3] = ["/v3/", "/v3beta/", "/v3alpha/"];
 
-/// A method with its paths below the prefix.
+/// A method name and its HTTP paths, relative to the version prefix.
 type Paths = (&'static str, &'static [&'static str]);
 
-/// All services with their methods.
+/// The gateway routes, grouped by service.
 const PATHS: [(&str, &[Paths]); 8] = [
     (
         "etcdserverpb.KV",
@@ -99,7 +99,7 @@ const PATHS: [(&str, &[Paths]); 8] = [
 
 /// A gRPC method that the gateway exposes.
 pub(super) struct Route {
-    /// gRPC's path of the method.
+    /// The gRPC method path.
     pub(super) method: String,
     pub(super) input: MessageDescriptor,
     pub(super) output: MessageDescriptor,
@@ -146,7 +146,7 @@ impl Route {
     }
 }
 
-/// Returns the protocol files compiled into the program, each after those it imports.
+/// Returns a pool of the embedded proto file descriptors, in dependency order.
 fn pool() -> DescriptorPool {
     let mut pool = DescriptorPool::new();
     for bytes in reflection::files() {

@@ -1,6 +1,6 @@
-//! Enforces `--max-leases`, and keeps its reserve from being taken by one user.
+//! Enforces `--max-leases`, and prevents a single user from exhausting the reserved capacity.
 //!
-//! A lease has no owner in the store. A member therefore remembers the leases that it has granted from the reserve.
+//! The store does not record lease owners, so each member tracks the leases that it has granted from the reserve.
 
 use super::{is_in_reserve, may_take};
 use almadia_command::LeaseId;
@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// Number of a user's tracked leases that each grant checks for expiry.
 const CHECKS_PER_GRANT: usize = 64;
 
-/// The limit as one member enforces it. Concurrent grants on several members can exceed it.
+/// Enforces the lease limit on this member. Concurrent grants on several members can exceed the limit.
 #[derive(Debug)]
 pub(crate) struct LeaseLimit {
     max: usize,
@@ -21,13 +21,13 @@ pub(crate) struct LeaseLimit {
 #[derive(Debug, Default)]
 struct Ledger {
     pending_count: usize,
-    /// Empty while the reserve is unused.
+    /// The leases granted from the reserve, by user. Empty while the reserve is unused.
     users: BTreeMap<u64, VecDeque<LeaseId>>,
-    /// The pending grants of each user that are taken from the reserve.
+    /// Number of pending grants from the reserve, by user.
     pending: BTreeMap<u64, usize>,
 }
 
-/// A grant that counts as a lease until it is dropped.
+/// Guard that counts an in-flight grant towards the lease limit.
 #[derive(Debug)]
 pub(crate) struct PendingGrant<'a> {
     limit: &'a LeaseLimit,
@@ -44,7 +44,7 @@ impl LeaseLimit {
         }
     }
 
-    /// `None` if the grant must be rejected. Without a `tenant`, only the limit itself applies.
+    /// Admits a grant, or returns `None` to reject it. Without a `tenant`, only the global limit applies.
     pub(crate) fn admit(
         &self,
         leases: &LeaseTable,
@@ -91,7 +91,7 @@ impl Ledger {
     }
 }
 
-/// A grant that was cancelled or has timed out may be applied anyway, so its lease is remembered too.
+/// A grant that was cancelled or has timed out may be applied anyway, so its lease is tracked too.
 impl Drop for PendingGrant<'_> {
     fn drop(&mut self) {
         let mut ledger = self.limit.ledger();
@@ -114,7 +114,7 @@ mod tests {
         assert!(store.apply_unheard(index, Term(1), &kind.into()));
     }
 
-    /// Grants leases from this ID on until one is rejected, and returns their number.
+    /// Grants leases with IDs starting at `first` until one is rejected. Returns the number granted.
     fn leak(store: &mut Store, limit: &LeaseLimit, tenant: Option<u64>, first: i64) -> usize {
         let grant = |id| {
             let _pending = limit.admit(store.publish().leases(), tenant, LeaseId(id))?;

@@ -112,11 +112,11 @@ struct Writes<'a> {
     deletes: Spans<'a>,
 }
 
-/// etcd's rule, oddities included: a put conflicts with another put of its key and with a delete that covers it, but
+/// Applies etcd's rule that a put conflicts with another put or a delete of the same key, including these quirks:
 ///
-/// - `range_end` is taken literally, so a delete "from a key on" (one zero byte) covers nothing, like any inverted one;
-/// - the two branches of one nested transaction may put the same key, while siblings conflict by the union of theirs;
-/// - puts of a nested transaction meet the deletes of this list and of *earlier* siblings only.
+/// - `range_end` is taken literally, so an open-ended delete (one zero byte) covers nothing, like any inverted range;
+/// - the two branches of one nested transaction may put the same key, but siblings are checked against both branches;
+/// - puts of a nested transaction are checked against the deletes of this list and of *earlier* siblings only.
 fn writes(operations: &[RequestOp]) -> Result<Writes<'_>, ApiError> {
     let mut found = Writes::default();
     for operation in operations {

@@ -1,7 +1,7 @@
 //! Encodes outcomes as etcd's responses, without building messages.
 //!
-//! A record is an encoded `mvccpb.KeyValue` already, so a response is a header and copies of records. Sizes are
-//! computed first, because a message comes after its length.
+//! A record is already an encoded `mvccpb.KeyValue`, so a response consists of a header and copied records. Sizes are
+//! computed first because messages are length-prefixed.
 
 use crate::proto::etcdserverpb::{self as pb, ResponseHeader};
 use crate::transport::response_budget::ResponsePermit;
@@ -203,7 +203,7 @@ impl Reply for TxnReply {
 #[derive(Default)]
 pub(crate) struct Segments {
     done: VecDeque<Segment>,
-    /// Bytes after the records so far.
+    /// Encoded bytes that follow the last segment.
     pub(crate) bytes: Vec<u8>,
 }
 
@@ -276,7 +276,7 @@ impl Segments {
     }
 }
 
-/// `RangeResponse` without its header: kvs 2, more 3, count 4.
+/// Returns the encoded length of a `RangeResponse` without its header (fields: kvs = 2, more = 3, count = 4).
 pub(crate) fn range_len(answer: &RangeResult, keys_only: bool) -> usize {
     records_len(&answer.records, keys_only) + bool_len(answer.more) + number_len(answer.count)
 }
@@ -287,7 +287,7 @@ pub(crate) fn put_range(answer: &RangeResult, keys_only: bool, into: &mut impl B
     put_number(4, answer.count, into);
 }
 
-/// `DeleteRangeResponse` without its header: deleted 2, prev_kvs 3.
+/// Returns the encoded length of a `DeleteRangeResponse` without its header (fields: deleted = 2, prev_kvs = 3).
 fn delete_range_len(deleted: i64, prev: &[Record]) -> usize {
     number_len(deleted) + records_len(prev, false)
 }
@@ -297,7 +297,7 @@ fn put_delete_range(deleted: i64, prev: &[Record], into: &mut impl BufMut) {
     put_records(3, prev, false, into);
 }
 
-/// `TxnResponse` without its header: succeeded 2, responses 3.
+/// Returns the encoded length of a `TxnResponse` without its header (fields: succeeded = 2, responses = 3).
 fn txn_len(answer: &TxnResult, values: &KeysOnlyFlags) -> usize {
     let responses: usize = operations(answer, values)
         .map(|(operation, wish)| message_len(operation_len(operation, wish)))
@@ -321,8 +321,8 @@ fn operations<'a>(
     with_position.map(|(position, operation)| (operation, values.wish(answer.succeeded, position)))
 }
 
-/// `ResponseOp`: range 1, put 2, delete_range 3, txn 4, each with a header that holds only the revision; the header of
-/// a nested transaction is there but empty.
+/// Returns the encoded length of a `ResponseOp` (fields: range = 1, put = 2, delete_range = 3, txn = 4). Each response
+/// header contains only the revision, except that a nested transaction has an empty header.
 fn operation_len(operation: &OpResult, wish: Option<&RequestedValues>) -> usize {
     message_len(
         operation_header(operation).map_or(message_len(0), |header| header_len(&header))
@@ -443,7 +443,7 @@ pub(crate) fn put_header(header: &ResponseHeader, into: &mut impl BufMut) {
     header.encode_raw(into);
 }
 
-/// Tag, length and content of an embedded message; all fields used here have one-byte tags.
+/// Returns the encoded length of an embedded message, including its length prefix and one-byte tag.
 pub(crate) fn message_len(content: usize) -> usize {
     1 + encoded_len_varint(content as u64) + content
 }
@@ -453,7 +453,7 @@ pub(crate) fn put_message(field: u32, content: usize, into: &mut impl BufMut) {
     encode_varint(content as u64, into);
 }
 
-/// Numbers and flags at their default are not on the wire.
+/// Returns the encoded length of an integer or boolean field. Default values are not encoded.
 pub(crate) fn number_len(number: i64) -> usize {
     if number == 0 {
         0
@@ -477,9 +477,9 @@ pub(crate) fn put_bool(field: u32, flag: bool, into: &mut impl BufMut) {
     put_number(field, i64::from(flag), into);
 }
 
-/// An item of a list: one field of the message that contains the list.
+/// An element of a repeated protobuf field.
 pub trait Item: Send + 'static {
-    /// Bytes that [`Item::encode`] writes.
+    /// Returns the number of bytes that [`Item::encode`] writes.
     fn encoded_len(&self) -> usize;
 
     /// Writes the field.

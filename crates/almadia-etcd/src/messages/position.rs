@@ -1,28 +1,28 @@
 //! Returns the log position of a write, to clients that ask for it.
 //!
-//! A client that sends the request metadata `almadia-position: 1` gets, with the answer of each call that went through
-//! the log (not with refusals, not with reads), the response metadata
+//! If a client sends the request metadata `almadia-position: 1`, the response to each call that was committed to the
+//! log (which excludes reads and rejected requests) has this metadata:
 //!
 //! | key | value |
 //! |---|---|
 //! | `almadia-log-index` | the entry's log index, decimal |
 //! | `almadia-term` | the entry's term, decimal |
-//! | `almadia-leader` | the id of the member that leads as the answering one knows it, hexadecimal; absent without one |
-//! | `almadia-leader-name` | that member's name, if it can stand in a header |
+//! | `almadia-leader` | the leader ID known to the responding member, hexadecimal; absent if there is no leader |
+//! | `almadia-leader-name` | the leader's name, if it is a valid header value |
 //!
-//! etcd has nothing like it; clients that do not ask see nothing of it.
+//! This is an opt-in extension of etcd's API.
 
 use crate::backend::Status;
 use almadia_command::{LogIndex, Term};
 use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue};
 
-/// Request metadata that asks for positions.
+/// Metadata key with which a client requests the log position.
 pub const ASKED: HeaderName = HeaderName::from_static("almadia-position");
 /// The entry's log index.
 pub const LOG_INDEX: HeaderName = HeaderName::from_static("almadia-log-index");
 /// The entry's term.
 pub const TERM: HeaderName = HeaderName::from_static("almadia-term");
-/// The leader's member id.
+/// The leader's member ID.
 pub const LEADER: HeaderName = HeaderName::from_static("almadia-leader");
 /// The leader's name.
 pub const LEADER_NAME: HeaderName = HeaderName::from_static("almadia-leader-name");

@@ -1,6 +1,6 @@
 //! Translates etcd's requests into commands and reads.
 //!
-//! Pure; every request has passed [`crate::messages::check`].
+//! These are pure functions, and expect requests that have passed [`crate::messages::check`].
 
 use crate::proto::{almadia_v1, etcdserverpb as pb};
 use almadia_command::{
@@ -8,7 +8,7 @@ use almadia_command::{
 };
 use almadia_proto::message;
 
-/// Returns the quota as it is written to the log.
+/// Converts a quota to its log representation.
 pub(crate) fn quota(quota: &almadia_v1::Quota) -> Quota {
     message!(Quota {
         prefix: quota.prefix.clone(),
@@ -96,8 +96,8 @@ fn compare(mut compare: pb::Compare) -> Compare {
     }
 }
 
-/// The target decides which field is compared; an expectation of another kind counts as 0 or as the empty value. An
-/// unknown target is absent, which the store compares as 0 with 0.
+/// Converts a compare target. An operand that does not match the target is treated as 0 or as the empty value. An
+/// unknown target yields `None`, for which the store compares 0 with 0.
 fn compare_target(target: i32, union: Option<pb::compare::TargetUnion>) -> Option<CompareTarget> {
     use pb::compare::{CompareTarget as Target, TargetUnion};
     Some(match Target::try_from(target).ok()? {

@@ -3,11 +3,11 @@
 use crate::transport::activity::CloseReason;
 use almadia_metrics::{Counter, Family, Gauge, metrics};
 
-/// The reasons of `connections_ended`, in the order of [`CloseReason`].
+/// The reason labels of `connections_ended`, in [`CloseReason`] order.
 const ENDINGS: [&str; 5] = ["cancelled", "evicted", "slow_headers", "idle", "untaken"];
 
 metrics! {
-    /// Metrics of the limits. Clones share them.
+    /// Usage and rejection metrics for resource limits. Clones share state.
     #[derive(Clone, Debug)]
     pub(crate) struct Bounds {
         pub(crate) connections: Gauge

@@ -1,4 +1,4 @@
-//! Counts and times calls by method and code, under the names of Go's gRPC library.
+//! Counts and times calls by method and status code, using Go's gRPC metric names.
 
 use super::latency::{BucketCounts, Latency};
 use super::requests::{MethodDurations, Requests};
@@ -17,7 +17,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{self, HeaderMap, HeaderValue};
 
-/// gRPC's codes, in the order of their numbers, as Go writes them.
+/// The grpc-go names of the status codes, indexed by code.
 const CODES: [&str; 17] = [
     "OK",
     "Canceled",
@@ -54,7 +54,7 @@ metrics! {
     }
 }
 
-/// Returns the default buckets of Prometheus' libraries.
+/// Returns a histogram with the default Prometheus buckets.
 fn usual_buckets() -> Histogram {
     let ms = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000];
     Histogram::with_bounds(ms.map(Duration::from_millis))
@@ -112,7 +112,7 @@ impl Default for Calls {
 }
 
 impl Calls {
-    /// Writes all metrics of calls, and those that follow from their counts.
+    /// Writes the per-method call metrics and the metrics derived from them.
     #[rustfmt::skip] // One metric a line.
     pub(super) fn write(&self, writer: &mut MetricsWriter) {
         self.metrics.write(writer, &[]);
@@ -129,7 +129,7 @@ impl Calls {
         writer.gauge("etcd_debugging_mvcc_watch_stream_total", "Total number of watch streams.", open("/etcdserverpb.Watch/Watch"));
     }
 
-    /// Returns the durations of reads and of writes.
+    /// Returns the read and write latency histograms.
     pub(super) fn latency(&self) -> [BucketCounts; 2] {
         self.latency.read()
     }

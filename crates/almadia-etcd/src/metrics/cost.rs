@@ -1,5 +1,5 @@
-//! Measures what it costs to count a call. Prints the result and asserts nothing.
-//! It is short unless `ALMADIA_MEASURE_CALLS` sets the number of calls.
+//! Benchmarks the overhead of call metrics.
+//! Prints the result and asserts nothing. Set `ALMADIA_MEASURE_CALLS` to the number of calls for a longer run.
 
 use super::Metrics;
 use std::hint::black_box;
@@ -17,7 +17,7 @@ fn headers() -> HeaderMap {
     )])
 }
 
-/// Counts a unary call in every way, in the order of `ApiService::answer_counted`: started, by client version, timed, by result.
+/// Records all metrics of a unary call in the same order as the router: start, client version, duration and status.
 fn count(metrics: &Metrics, headers: &HeaderMap) {
     let method = metrics.begin(black_box(PUT)).expect("it is a method");
     let known = metrics.note_version(black_box(headers), method.is_stream());

@@ -1,12 +1,12 @@
-//! Times reads and writes in buckets that show a change of a millisecond.
+//! Records read and write latency in histograms with sub-millisecond buckets.
 //!
-//! etcd's buckets for calls begin at five milliseconds.
+//! The smallest bucket of etcd's call histograms is 5 ms.
 
 use almadia_metrics::{Family, Histogram, metrics};
 use std::time::Duration;
 
 metrics! {
-    /// Durations of reads and writes. Clones share them.
+    /// Read and write latency histograms. Clones share state.
     #[derive(Clone, Debug)]
     pub(crate) struct Latency {
         took: Family<Histogram> = Family::new(&["kind"], buckets).showing(&["read", "write"])
@@ -14,7 +14,7 @@ metrics! {
     }
 }
 
-/// From 25 µs to about 13 s.
+/// Returns a histogram with buckets from 25 µs to about 13 s.
 fn buckets() -> Histogram {
     Histogram::doubling(Duration::from_micros(25), 20)
 }
@@ -38,7 +38,7 @@ impl Latency {
         Some(self.took.with(&[kind]))
     }
 
-    /// Returns the counts of reads and of writes.
+    /// Returns snapshots of the read and write histograms.
     pub(crate) fn read(&self) -> [BucketCounts; 2] {
         ["read", "write"].map(|kind| BucketCounts::of(&self.took.with(&[kind])))
     }

@@ -64,12 +64,12 @@ impl Metrics {
         self.calls.find(path)
     }
 
-    /// Successful and failed calls of the method with this path.
+    /// Returns the numbers of successful and failed calls to the method at `path`.
     pub(crate) fn handled(&self, path: &str) -> (u64, u64) {
         self.calls.find(path).map_or((0, 0), Method::handled)
     }
 
-    /// Returns the durations of reads and of writes.
+    /// Returns the read and write latency histograms.
     pub(crate) fn latency(&self) -> [BucketCounts; 2] {
         self.calls.latency()
     }

@@ -5,7 +5,7 @@ use almadia_metrics::{Counter, Family, Gauge, Histogram, metrics};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 metrics! {
-    /// Metrics of supervisors' and operators' requests. Clones share them.
+    /// Health check and backup metrics. Clones share state.
     #[derive(Clone, Debug)]
     pub(crate) struct Probes {
         healthy: Counter

@@ -1,6 +1,6 @@
 //! Times requests under etcd's metric names, by type and outcome.
 //!
-//! Requests that etcd times on their own have their own metrics here too.
+//! Request types that have a dedicated histogram in etcd have one here too.
 
 use crate::slow::request_trace::RequestTrace;
 use almadia_metrics::{Family, Histogram, metrics};
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const READONLY_TXN: &str = "ReadonlyTxn";
 
 metrics! {
-    /// Durations of requests. Clones share them.
+    /// Request duration histograms. Clones share state.
     #[derive(Clone)]
     pub(super) struct Requests {
         all: Family<Histogram> = Family::new(&["success", "type"], Histogram::of_disk)

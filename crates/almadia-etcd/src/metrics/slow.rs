@@ -5,7 +5,7 @@ use almadia_metrics::{Counter, Family, Histogram, metrics};
 use std::time::Duration;
 
 metrics! {
-    /// Metrics of slow requests. Clones share them.
+    /// Metrics of slow requests. Clones share state.
     #[derive(Clone, Debug)]
     pub(crate) struct SlowCounters {
         by_part: Family<Counter> = Family::new(&["part"], Counter::default).showing(&PARTS)
@@ -40,7 +40,7 @@ impl SlowCounters {
         }
     }
 
-    /// Returns the slow requests by part.
+    /// Returns the number of slow requests per phase.
     pub(crate) fn read(&self) -> [(Part, u64); PARTS.len()] {
         PARTS.map(|part| (part, self.by_part.with(&[part]).get()))
     }

@@ -5,7 +5,7 @@ use almadia_metrics::{Counter, Family, MetricsWriter, metrics};
 use std::sync::OnceLock;
 use tonic::codegen::http::{HeaderMap, HeaderName};
 
-/// etcd's name of the header.
+/// The header name, as in etcd.
 const HEADER: HeaderName = HeaderName::from_static("client-api-version");
 
 /// Limits on the number and length of version labels, so that clients cannot grow the list without bound.
@@ -19,7 +19,7 @@ metrics! {
     }
 }
 
-/// Calls by the version of their client.
+/// Call counters by client API version.
 pub(super) struct Versions {
     metrics: VersionMetrics,
     unknown: Counters,

@@ -68,7 +68,7 @@ pub(crate) async fn log<B: Backend>(
     })))
 }
 
-/// Returns the cluster as its leader sees it, for callers that may list the members.
+/// Returns the leader's view of the cluster. Requires permission to list the members.
 pub(crate) async fn cluster<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

@@ -1,7 +1,7 @@
-//! Serves the Election service: leadership by keys on leases, compatible with etcd's clients.
+//! Serves the etcd-compatible Election service, which elects leaders using leased keys.
 //!
-//! The oldest key under the election's name leads, and its value is the proclamation. The queue is that of locks
-//! ([`crate::services::lock::queue`]).
+//! The owner of the oldest key under the election's name is the leader, and the key holds the proclaimed value.
+//! Elections use the same queue as locks ([`crate::services::lock::queue`]).
 
 use crate::backend::Backend;
 use crate::context::{Call, Caller, GuardedWatches, MethodResponse, Shared, WriteError};

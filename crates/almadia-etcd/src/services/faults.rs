@@ -1,6 +1,6 @@
 //! Isolates, heals and crashes a member on request, for drills and tests.
 //!
-//! This can break the quorum, so it requires `--enable-fault-injection` and, if auth is enabled, the role root. The
+//! This can break the quorum, so it requires `--enable-fault-injection` and, if auth is enabled, the root role. The
 //! binary's [`FaultSwitch`] injects the faults.
 
 use crate::backend::{Backend, FaultSwitch, IsolatedPeers};
@@ -19,9 +19,9 @@ const HEAL_AFTER_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// Maximum number of peers in a request, which exceeds any cluster size.
 const PEERS_MAX: usize = 64;
 
-/// Shown in a status while fault injection is enabled.
+/// Status message reported while fault injection is enabled.
 pub(crate) const ENABLED: &str = "fault injection is enabled (--enable-fault-injection)";
-/// Shown while the member is isolated.
+/// Status message reported while the member is isolated.
 pub(crate) const CUT_OFF: &str = "cut off from peers by fault injection";
 
 type FaultsResult = Result<MethodResponse<ProstResponse<pb::FaultsResponse>>, Status>;

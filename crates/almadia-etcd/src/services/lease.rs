@@ -59,7 +59,7 @@ pub(crate) async fn serve<B: Backend>(
     Some(response)
 }
 
-/// Grants a lease; chooses a random id if the client gives none.
+/// Grants a lease; chooses a random ID if the client gives none.
 pub(crate) async fn grant<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -88,7 +88,7 @@ pub(crate) async fn grant<B: Backend>(
     })
 }
 
-/// Grants a lease, also for services that need one of their own.
+/// Grants a lease. Also used by services that create leases internally.
 pub(crate) async fn write_grant<B: Backend>(
     shared: &Shared<B>,
     caller: &Caller,
@@ -226,7 +226,7 @@ impl Item for AttachedKey {
     }
 }
 
-/// Returns all leases, soonest to expire first; only for callers that may read every key on them.
+/// Returns all leases in expiry order. The caller must have read permission for every attached key.
 pub(crate) async fn leases<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -259,7 +259,7 @@ pub(crate) async fn leases<B: Backend>(
     }))
 }
 
-/// `LeaseLeasesResponse.leases`: a `LeaseStatus` with the id as its only field.
+/// Encodes an element of `LeaseLeasesResponse.leases`: a `LeaseStatus` that contains only the ID.
 impl Item for LeaseId {
     fn encoded_len(&self) -> usize {
         message_len(number_len(self.get()))
@@ -280,7 +280,7 @@ impl<B: Backend> Shared<B> {
             .unwrap_or(Err(ApiError::TimedOut))
     }
 
-    /// [`Shared::renew`] without waiting, where this member can do it and auth is disabled.
+    /// Non-blocking fast path of [`Shared::renew`], used if this member can renew locally and auth is disabled.
     fn renew_at_once(&self, lease: i64) -> Option<pb::LeaseKeepAliveResponse> {
         let view = self.authorize_if_open()?;
         let ttl = self.backend.renew_lease_at_once(view.permit(), LeaseId(lease))?;
@@ -368,8 +368,8 @@ enum Renewal {
     Done(KeepAliveResult),
 }
 
-/// A stream of renewals, polled for its next response. It has no task of its own: hops between tasks would cost more
-/// than the renewal.
+/// A keep-alive stream, polled for its next response. It spawns no task, because a task switch would cost more than the
+/// renewal itself.
 struct KeepAliveStream<B> {
     shared: Arc<Shared<B>>,
     caller: Arc<Caller>,
@@ -377,12 +377,12 @@ struct KeepAliveStream<B> {
     messages: Option<Messages<pb::LeaseKeepAliveRequest>>,
     /// Pending renewals, in request order.
     in_flight: VecDeque<Renewal>,
-    /// The error in the client's messages; sent after the responses to earlier ones.
+    /// An error from the request stream, sent after the responses to earlier requests.
     failure: Option<Status>,
     /// Resolves when the server must terminate the stream.
     cut: Pin<Box<dyn Future<Output = ApiError> + Send>>,
     is_over: bool,
-    /// Marks the stream as busy, so that its connection's responses leave together.
+    /// Marks the stream as busy, so that responses on its connection are coalesced.
     working: Option<WorkGuard>,
     /// Wake flag shared by all event sources.
     wake: WakeFlag,
@@ -429,7 +429,7 @@ impl<B: Backend> KeepAliveStream<B> {
         self.wake.raise();
     }
 
-    /// The response to the oldest request. The others proceed meanwhile, so that they share one trip to the leader.
+    /// Polls for the oldest response. Also drives later renewals, so that they share one round trip to the leader.
     fn poll_first(&mut self, context: &mut Context<'_>) -> Poll<KeepAliveResult> {
         if !matches!(self.in_flight.front(), Some(Renewal::Done(_))) {
             for renewal in &mut self.in_flight {

@@ -24,7 +24,7 @@ pub(crate) async fn serve<B: Backend>(
     }
 }
 
-/// Open to every user, as etcd's Status is.
+/// Returns this member's health. Like etcd's Status, it is available to every user.
 async fn get<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

@@ -107,7 +107,7 @@ pub(crate) async fn list<B: Backend>(
     ))))
 }
 
-/// The store enforces the two limits too, but its errors do not name them.
+/// Validates a quota. The store enforces the same two limits, but its errors do not say which was exceeded.
 fn check(quota: &pb::Quota, quotas: &QuotaTable) -> Result<(), Status> {
     if quota.prefix.len() > QuotaTable::PREFIX_BYTES_MAX {
         let max = QuotaTable::PREFIX_BYTES_MAX;

@@ -126,17 +126,17 @@ fn check(request: &pb::RangeRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// Results that are not in key order: read at once, as by Range. (etcd sorts each chunk by itself and continues behind
-/// its last key, so that keys are missing or repeated after the first chunk.)
+/// Buffered results that are not in key order. They are read in one pass, as in Range. (etcd sorts each chunk
+/// separately and resumes after its last key, so later chunks skip or repeat keys.)
 struct SortedResults {
     answer: RangeResult,
-    /// Records in earlier chunks.
+    /// Number of records sent in earlier chunks.
     taken: usize,
     _permit: Option<ResponsePermit>,
 }
 
 impl SortedResults {
-    /// Also returns the view that was read, which is a newer one after a long wait.
+    /// Reads all results. Also returns the view that was used, which is refreshed after a long wait.
     async fn read<B: Backend>(
         shared: &Shared<B>,
         caller: &Caller,
@@ -170,15 +170,15 @@ impl SortedResults {
     }
 }
 
-/// A read in flight.
+/// The state of an in-progress RangeStream call.
 struct RangeChunks<B> {
     shared: Arc<Shared<B>>,
     permit: Permit,
-    /// The client and the key that `almadia top` attributes the pieces to.
+    /// The client and the key that `almadia top` attributes the chunks to.
     caller: Caller,
     first_key: Bytes,
     header: ResponseHeader,
-    /// The rest of the read, from the next key on.
+    /// The remaining range, starting at the next key.
     range: Range,
     /// The buffered records, if the result is not sorted by key.
     sorted: Option<SortedResults>,
@@ -290,7 +290,7 @@ impl<B: Backend> Stream for RangeChunks<B> {
     }
 }
 
-/// A `RangeStreamResponse`: a piece of a `RangeResponse` as its field 1. Only the last has a header, `more` and `count`.
+/// A `RangeStreamResponse`, with a partial `RangeResponse` in field 1. Only the last has a header, `more` and `count`.
 #[derive(Debug)]
 struct RangeChunk {
     header: Option<ResponseHeader>,

@@ -1,4 +1,4 @@
-//! Serves gRPC reflection, so that clients need no protocol files.
+//! Serves gRPC reflection, so that clients need no proto files.
 //!
 //! The descriptors are compiled into the binary.
 
@@ -20,7 +20,7 @@ use tonic::codegen::http::Response;
 use tonic::codegen::tokio_stream::Stream;
 use tonic::{Code, Status};
 
-/// Returns the encoded protocol files, each after those it imports.
+/// Returns the encoded file descriptors in dependency order.
 pub(crate) fn files() -> impl Iterator<Item = &'static [u8]> {
     FILES.iter().map(|file| file.bytes)
 }

@@ -20,7 +20,7 @@ use tonic::codegen::http::Response;
 /// The number of rows if a request has no limit.
 const ROWS_DEFAULT: usize = 50;
 
-/// A higher limit is reduced to this one.
+/// Maximum number of rows. Higher limits are clamped to it.
 const ROWS_MAX: usize = 100_000;
 
 /// Dispatches a call; returns `None` for an unknown method.
@@ -37,7 +37,7 @@ pub(crate) async fn serve<B: Backend>(
     })
 }
 
-/// Keys and bytes by prefix. A member without a leader reports its own state.
+/// Returns key counts and sizes by prefix. A member without a leader reports its own state.
 pub(crate) async fn disk_usage<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

@@ -31,13 +31,13 @@ use tonic::codegen::http::Response;
 /// Maximum number of slow requests retained.
 const RECENT_MAX: usize = 128;
 
-/// The stages of one in this many writes are measured: looking them up takes five locks.
+/// Stage timings are sampled for one in this many writes, because looking them up takes five locks.
 const STAGE_SAMPLING: u64 = 16;
 
 /// Maximum number of key bytes logged.
 const KEY_BYTES_MAX: usize = 100;
 
-/// A request that was slow.
+/// An entry in the slow request log.
 #[derive(Clone, Debug)]
 pub struct SlowRequest {
     /// Completion time.
@@ -54,7 +54,6 @@ pub struct SlowRequest {
     pub parts: Parts,
 }
 
-/// The log of slow requests.
 #[derive(Debug)]
 pub(crate) struct SlowLog {
     threshold: Option<Duration>,
@@ -94,7 +93,7 @@ impl SlowLog {
         self.lock_recent().iter().rev().cloned().collect()
     }
 
-    /// Returns the number of slow requests since the start, by the part that took longest.
+    /// Returns the number of slow requests since startup, grouped by their longest phase.
     pub(crate) fn counts(&self) -> [(Part, u64); PARTS.len()] {
         self.counters.read()
     }
@@ -114,7 +113,7 @@ impl SlowLog {
     }
 }
 
-/// A request whose response is ready, and which may turn out to be slow.
+/// A request whose response is ready, to be checked against the slow request threshold.
 pub(crate) struct CompletedRequest {
     /// Service and method.
     pub(crate) method: (&'static str, &'static str),
@@ -124,7 +123,7 @@ pub(crate) struct CompletedRequest {
     pub(crate) answered: Instant,
 }
 
-/// Traces a response until the client has read it, if it is slow already or so large that reading it may be.
+/// Keeps timing a request until the client has read the response, if the request is slow or the response is large.
 pub(crate) fn follow<B: Backend>(
     log: &Arc<SlowLog>,
     backend: &Arc<B>,
@@ -263,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_recent_requests_and_counts_all() {
+    fn slow_log_retains_recent_requests_and_counts_all() {
         let log = SlowLog::new(Some(Duration::from_millis(100)), Metrics::default().slow);
         for ms in 1..=RECENT_MAX as u64 + 5 {
             log.note(request(Duration::from_millis(ms)), false);

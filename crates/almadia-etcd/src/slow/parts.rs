@@ -1,6 +1,6 @@
-//! Splits a request's time into parts, and describes them.
+//! Breaks a request's duration down into phases.
 //!
-//! Reads no clock.
+//! The caller supplies all timestamps.
 
 use super::request_trace::LocalDurations;
 use super::write_stages::stage_times;
@@ -8,10 +8,10 @@ use almadia_member::Stages;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The breakdown of a request's duration. The parts sum to the total.
+/// The breakdown of a request's duration. The phases sum to the total.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Parts {
-    /// Waiting for this member: in its proposal queue, until it had caught up after its start, or for response memory.
+    /// Waiting locally: in the proposal queue, for the member to catch up after startup, or for response memory.
     pub queue: Duration,
     /// Waiting for the entry to be synced to this member's disk.
     pub disk: Duration,
@@ -25,20 +25,20 @@ pub struct Parts {
     pub password: Duration,
     /// Changing the membership or the leader.
     pub change: Duration,
-    /// Receiving the request, encoding the response and, for a large one, until the client had read it.
+    /// Receiving the request, encoding the response, and waiting for the client to read a large response.
     pub send: Duration,
 }
 
-/// The name of a part in logs and metrics.
+/// The name of a request phase in logs and metrics.
 pub type Part = &'static str;
 
-/// All parts, in chronological order.
+/// All phases, in chronological order.
 pub const PARTS: [Part; 8] = [
     "queue", "disk", "quorum", "apply", "read", "password", "change", "send",
 ];
 
 impl Parts {
-    /// Returns the parts of a write that is in the log.
+    /// Returns the breakdown for a write that has a log entry.
     pub(super) fn of_write(begun: Instant, stages: &Stages, ended: Instant) -> Self {
         let [queue, forward, disk, replication, apply, send] = stage_times(begun, stages, ended);
         Self {
@@ -51,7 +51,7 @@ impl Parts {
         }
     }
 
-    /// Returns the parts of a read; `answered` is when its response was ready.
+    /// Returns the breakdown for a read; `answered` is when its response was ready.
     pub(super) fn of_read(
         begun: Instant,
         confirmed: (Instant, Instant),
@@ -67,7 +67,7 @@ impl Parts {
         }
     }
 
-    /// Returns the parts of a request that was neither logged nor confirmed: it waited for a majority, or read at once.
+    /// Returns the breakdown without a log entry or read barrier: quorum time if the request failed, else read time.
     pub(super) fn of_other(begun: Instant, answered: Instant, ended: Instant, failed: bool) -> Self {
         let until_answered = answered.saturating_duration_since(begun);
         let send = ended.saturating_duration_since(answered);
@@ -86,8 +86,8 @@ impl Parts {
         }
     }
 
-    /// Moves known work out of the parts in which the timestamps count it: before the command entered the queue, after
-    /// the read was confirmed, or while it waited without success.
+    /// Reassigns separately measured durations to their own phases. The timestamps alone would attribute them to the
+    /// queue, read or quorum phase.
     pub(super) fn but_for(mut self, spent: LocalDurations) -> Self {
         // The request arrives before anything else happens.
         self.send += take(
@@ -103,7 +103,7 @@ impl Parts {
         self
     }
 
-    /// Returns each part with its name, in order.
+    /// Returns the name and duration of each phase, in order.
     pub fn each(&self) -> [(Part, Duration); PARTS.len()] {
         let times = [
             self.queue,
@@ -118,14 +118,14 @@ impl Parts {
         std::array::from_fn(|at| (PARTS[at], times[at]))
     }
 
-    /// Returns the name of the longest part.
+    /// Returns the name of the longest phase.
     pub fn longest(&self) -> Part {
         let longest = self.each().into_iter().max_by_key(|(_, time)| *time);
         longest.map_or(PARTS[0], |(part, _)| part)
     }
 }
 
-/// Subtracts up to `time` from the parts, in their order, and returns how much that was.
+/// Subtracts up to `time` from `parts` in order, and returns the total subtracted.
 fn take(time: Duration, parts: [&mut Duration; 3]) -> Duration {
     let mut left = time;
     for part in parts {
@@ -136,7 +136,7 @@ fn take(time: Duration, parts: [&mut Duration; 3]) -> Duration {
     time - left
 }
 
-/// Explains why a request was slow, by its longest part.
+/// Returns a human-readable cause for a slow request whose longest phase is `part`.
 pub fn in_words(part: Part) -> &'static str {
     match part {
         "queue" => "the member had no leader, was still catching up, or was busy with other requests",
@@ -230,7 +230,7 @@ mod tests {
         assert_eq!(Parts::of_other(begun, at(9), at(10), false).longest(), "read");
     }
 
-    /// Other work of a request is not blamed on disks, majorities or reads, and no time is lost or counted twice.
+    /// Hashing and membership changes are not counted as disk, quorum or read time, and the phases sum to the total.
     #[test]
     fn hashing_and_membership_changes_are_attributed_separately() {
         let begun = Instant::now();
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_has_distinct_description() {
+    fn every_phase_has_distinct_description() {
         let words: std::collections::BTreeSet<_> = PARTS.into_iter().map(in_words).collect();
         assert_eq!(words.len(), PARTS.len());
     }

@@ -1,6 +1,6 @@
-//! Traces one request: timestamps and key, for the log of slow requests.
+//! Records a request's timestamps and key for the slow request log.
 //!
-//! The trace belongs to the request's task; without one (a stream that has begun, tests) nothing is recorded.
+//! The trace is task-local. Nothing is recorded outside its scope, such as in an established stream or a test.
 
 use almadia_command::LogIndex;
 use bytes::Bytes;
@@ -19,7 +19,7 @@ tokio::task_local! {
 pub(crate) struct RequestTrace {
     /// The request's first key.
     pub(super) key: Bytes,
-    /// The log index of its command.
+    /// The log index of the request's command.
     pub(super) index: Option<LogIndex>,
     /// Start and end of the wait for the read barrier.
     pub(super) confirmed: Option<(Instant, Instant)>,
@@ -27,14 +27,14 @@ pub(crate) struct RequestTrace {
     pub(super) is_large: bool,
     /// Time spent in phases that the log's timestamps do not cover.
     pub(super) spent: LocalDurations,
-    /// Time in bcrypt, which is slow on purpose; the wait for a turn is not part of it.
+    /// Time spent in bcrypt, which is slow by design. Excludes time spent queueing.
     pub(super) hashing: Duration,
     /// Whether the request waits by design, for a lock or for space, and so never counts as slow.
     pub(crate) waits: bool,
 }
 
 impl RequestTrace {
-    /// Returns whether its command is in the log.
+    /// Returns whether the request has a log entry.
     pub(crate) fn is_logged(&self) -> bool {
         self.index.is_some()
     }

@@ -1,6 +1,6 @@
 //! Logs the first slow request of each method and cause, and summarises the following ones.
 //!
-//! When everything is slow, a line for each request would bury the events that explain it.
+//! When all requests are slow, logging each one would obscure the messages that explain the cause.
 
 use super::{Part, SlowRequest, in_words};
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,16 +8,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The time between two summaries of one cause. After a period without that cause, it is logged in full again.
+/// Interval between summaries of a cause. After an interval with no occurrence, the next one is logged in full.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// The causes that were logged recently, each with its requests since the last line. Clones share them.
+/// Aggregates slow requests by cause between log messages. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Summarizer(Arc<Mutex<BTreeMap<Part, Cause>>>);
 
 #[derive(Debug, Default)]
 struct Cause {
-    /// The methods that were logged in full, so that one method hides no other. Only served methods are traced.
+    /// Methods already logged in full, so that each method is logged once. Bounded, as only known methods are traced.
     methods: BTreeSet<String>,
     summary: Summary,
 }
@@ -32,9 +32,9 @@ struct Summary {
 /// Details that are logged in addition to a [`SlowRequest`].
 #[derive(Debug)]
 pub(super) struct LogDetails {
-    /// The part of the quorum's time until the entry was in this member's log.
+    /// The portion of the quorum phase before the entry reached this member's log.
     pub(super) forward: Duration,
-    /// The background jobs that ran on this member meanwhile.
+    /// The background jobs that ran on this member during the request.
     pub(super) background: Vec<&'static str>,
 }
 
@@ -76,7 +76,7 @@ impl Summarizer {
         }
     }
 
-    /// Takes the requests of the period; without any, forgets the cause.
+    /// Returns and resets the summary for the period. Removes the cause if it had no requests.
     fn end_period(&self, cause: Part) -> Option<Summary> {
         let mut causes = self.causes();
         let summary = std::mem::take(&mut causes.get_mut(cause)?.summary);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     impl Lines {
-        /// Asserts that exactly one line was logged since the last call, and that it contains these parts.
+        /// Asserts that exactly one line was logged since the last call, and that it contains these substrings.
         #[track_caller]
         fn expect_one(&self, parts: &[&str]) {
             let lines = std::mem::take(&mut *self.0.lock().unwrap());

@@ -1,13 +1,13 @@
-//! Splits the time of a write into the stages that its log entry passed.
+//! Breaks a write's duration down by the processing stages of its log entry.
 
 use almadia_member::Stages;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The stages, in their order.
+/// The stage names, in chronological order.
 pub(crate) const WRITE_STAGES: [&str; 6] = ["queue", "forward", "sync", "replication", "apply", "response"];
 
-/// Returns the time of each of [`WRITE_STAGES`]. A stage whose end is unknown counts towards a neighbour.
+/// Returns the duration of each of [`WRITE_STAGES`]. A stage with no end timestamp is merged into an adjacent one.
 pub(crate) fn stage_times(begun: Instant, stages: &Stages, ended: Instant) -> [Duration; WRITE_STAGES.len()] {
     let applied = stages.applied.unwrap_or(ended).min(ended);
     let committed = match (stages.committed, stages.applied) {

@@ -23,7 +23,7 @@ pub trait Tracer: Debug + Send + Sync {
 
 /// The destination for the spans of one request. It is called on the path of the request, and must not block.
 pub trait SpanSink: Send {
-    /// Takes the spans when the request has ended or was cancelled. The first is that of the gRPC call.
+    /// Receives the spans of a completed or cancelled request. The first span is the gRPC call.
     fn submit(self: Box<Self>, spans: Vec<Span>);
 }
 
@@ -33,15 +33,15 @@ pub trait SpanSink: Send {
 pub struct Span {
     /// The gRPC method, the operation or the stage.
     pub name: Cow<'static, str>,
-    /// The position of its parent, which is before its own. `None` for the span of the gRPC call.
+    /// Index of the parent span, which precedes this one. `None` for the span of the gRPC call.
     pub parent: Option<usize>,
     /// Start time.
     pub start: SystemTime,
     /// End time, which is never before `start`.
     pub end: SystemTime,
-    /// Its attributes, under etcd's names where etcd has them.
+    /// The span's attributes, using etcd's names where they exist.
     pub attributes: Vec<(&'static str, AttributeValue)>,
-    /// The error message, if the call failed through a fault of the server.
+    /// The error message, if the call failed with a server error.
     pub error: Option<String>,
 }
 
@@ -82,7 +82,7 @@ impl AttributeValue {
     }
 }
 
-/// Bytes of a key or an error message in a span. The rest is replaced by `…`, which bounds the memory of queued spans.
+/// Maximum length of a key or error message in a span, to bound memory use. The excess is replaced by `…`.
 const TEXT_BYTES_MAX: usize = 512;
 
 /// Truncates a string and escapes invalid UTF-8, which OTLP does not allow.

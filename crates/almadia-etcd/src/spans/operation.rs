@@ -14,7 +14,7 @@ tokio::task_local! {
     static DESCRIBED: Cell<Option<Operation>>;
 }
 
-/// The name and attributes of the span that etcd creates for a request, below that of the gRPC call.
+/// The name and attributes of the span that etcd creates for a request, as a child of the gRPC call's span.
 #[derive(Debug)]
 pub(super) struct Operation {
     pub(super) name: &'static str,
@@ -106,7 +106,7 @@ fn txn_attributes(txn: &pb::TxnRequest) -> Vec<(&'static str, AttributeValue)> {
     ]
 }
 
-/// The decoder has limited the depth of the recursion.
+/// Returns whether the transaction has no writes. The decoder's nesting limit bounds the recursion.
 fn is_read_only(txn: &pb::TxnRequest) -> bool {
     let mut operations = txn.success.iter().chain(&txn.failure);
     operations.all(|operation| match &operation.request {

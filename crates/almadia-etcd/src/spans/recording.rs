@@ -1,4 +1,4 @@
-//! Follows a sampled request to its end, and then submits its spans.
+//! Records a sampled request until it completes, and then submits its spans.
 
 use super::tree::CallRecord;
 use super::{SpanSink, operation};
@@ -14,9 +14,9 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Watches a service while it handles a request.
+/// A tracing hook around a service's request handler.
 ///
-/// `()` observes nothing and has no size, so the future of a request that is not sampled contains nothing for tracing.
+/// `()` is a zero-sized no-op implementation, so tracing adds nothing to the future of an unsampled request.
 pub(crate) trait Observer: Send {
     /// The returned future must be polled inside [`request_trace::followed`].
     fn observe<F: Future + Send + Unpin>(self, handling: F) -> impl Future<Output = F::Output> + Send;
@@ -62,7 +62,7 @@ impl Recording {
         }
     }
 
-    /// Continues until the response has been sent. `stages` is called at once, because the member soon forgets them.
+    /// Keeps recording until the response is sent. Calls `stages` immediately, because stage timings are short-lived.
     pub(crate) fn follow(
         mut self,
         response: Response<Body>,
@@ -89,7 +89,7 @@ impl Drop for Recording {
     }
 }
 
-/// The body of a response to a sampled request. Its trailers have the status, unless the headers had it.
+/// The response body of a sampled request. Records the status from the trailers if the headers had none.
 struct RecordedBody {
     body: Body,
     recording: Recording,

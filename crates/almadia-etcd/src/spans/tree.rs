@@ -11,7 +11,7 @@ use std::time::SystemTime;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-/// The values of `rpc.response.status_code`, in the order of gRPC's numbers.
+/// The values of `rpc.response.status_code`, indexed by gRPC status code.
 const CODE_NAMES: [&str; 17] = [
     "OK",
     "CANCELLED",
@@ -32,7 +32,7 @@ const CODE_NAMES: [&str; 17] = [
     "UNAUTHENTICATED",
 ];
 
-/// The codes that OpenTelemetry's conventions for gRPC count as errors of the server.
+/// The status codes that OpenTelemetry's gRPC conventions classify as server errors.
 const SERVER_ERRORS: [Code; 6] = [
     Code::Unknown,
     Code::DeadlineExceeded,
@@ -48,11 +48,11 @@ pub(super) struct CallRecord {
     is_stream: bool,
     member: MemberId,
     begun: Instant,
-    /// The only reading of the system clock, so that a step of that clock cannot reorder the spans.
+    /// Wall-clock start time. The system clock is read only once, so that a clock step cannot reorder the spans.
     begun_at: SystemTime,
     pub(super) operation: Option<Operation>,
     pub(super) progress: Progress,
-    /// The stages of its log entry.
+    /// Stage timestamps of the request's log entry.
     pub(super) stages: Option<Stages>,
     /// When the response was ready, or its stream began.
     pub(super) answered: Option<Instant>,
@@ -179,7 +179,7 @@ mod tests {
         call.begun + Duration::from_millis(ms)
     }
 
-    /// Each span as `parent>name start..end`, in milliseconds.
+    /// Formats each span as `parent>name start..end`, in milliseconds.
     fn outline(mut call: CallRecord, ended_ms: u64) -> Vec<String> {
         let spans = call.take_spans(after(&call, ended_ms));
         let ms = |time: SystemTime| time.duration_since(call.begun_at).unwrap().as_millis();

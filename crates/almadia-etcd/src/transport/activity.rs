@@ -1,4 +1,4 @@
-//! Counts what happens on one connection, with relaxed atomics.
+//! Tracks the traffic and requests of one connection in relaxed atomic counters.
 //!
 //! [`super::idle_timer`] reads it to decide whether the connection has stalled.
 
@@ -14,9 +14,9 @@ use tonic::codegen::http::Extensions;
 /// The first bytes of every HTTP/2 connection (RFC 9113, section 3.4).
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A client that cancels a request after this time has waited for it, as clients do at their deadline. Such
-/// cancellations are bounded by the requests in flight and do not count: otherwise a member that cannot answer would
-/// cut its clients' watches off, too.
+/// Minimum request age at which a cancellation is treated as an expired deadline and is exempt from the rate limit.
+/// Such cancellations are bounded by the number of in-flight requests. Counting them would make a stalled member
+/// disconnect its clients' watches too.
 const WAITED_MIN: Duration = Duration::from_secs(1);
 
 /// The counters of one connection. Cheap to clone.
@@ -28,9 +28,9 @@ struct Inner {
     /// Total bytes read from the connection.
     read: AtomicU64,
     written: AtomicU64,
-    /// Bytes at the beginning that match HTTP/2's preface.
+    /// Number of initial bytes that match the HTTP/2 preface.
     preface: AtomicUsize,
-    /// Requests with complete headers.
+    /// Number of requests whose headers have been received.
     begun: AtomicU64,
     /// The client's remaining cancellation budget; `None` if unlimited.
     cancellable: Option<Mutex<Bucket>>,
@@ -120,7 +120,7 @@ impl Activity {
         }
     }
 
-    /// Counts cancelled requests and streams; ends the connection when they are too many.
+    /// Counts cancelled requests and streams, and closes the connection if they exceed the rate limit.
     pub(crate) fn note_resets(&self, count: usize) {
         let Some(cancellable) = self.0.cancellable.as_ref().filter(|_| count > 0) else {
             return;
@@ -157,7 +157,7 @@ impl Activity {
         &self.0.connection
     }
 
-    /// Identifies this connection among those that are open, with its last known user.
+    /// Returns the client ID, which combines this connection and its last known user.
     pub(crate) fn client(&self) -> ClientId {
         self.0.connection.last_client()
     }
@@ -167,8 +167,7 @@ impl Activity {
         &self.0.in_flight
     }
 
-    /// Counts a request. It is in flight until the guard is dropped, and counts as cancelled unless it was answered
-    /// before.
+    /// Counts a request as in flight until the guard is dropped. If it has no response by then, it counts as cancelled.
     pub(super) fn begin(&self) -> RequestGuard {
         self.0.begun.fetch_add(1, Ordering::Relaxed);
         RequestGuard {
@@ -178,7 +177,7 @@ impl Activity {
         }
     }
 
-    /// Asks the connection's task to end it. Only the first reason counts.
+    /// Signals the connection's task to close the connection. Only the first reason is recorded.
     pub(crate) fn end(&self, why: CloseReason) {
         let _ = self.0.over.set(why);
         self.0.told.notify_one();
@@ -242,14 +241,14 @@ pub(crate) fn in_flight(request: &Extensions) -> Option<&InFlightRequests> {
     request.get::<Activity>().map(Activity::in_flight)
 }
 
-/// Returns the connection of a request. A request without an [`Activity`] may carry it by itself.
+/// Returns a request's connection, from its [`Activity`] or else directly from its extensions.
 pub(crate) fn connection_of(request: &Extensions) -> Option<&ClientConnection> {
     let activity = request.get::<Activity>();
     activity.map(Activity::connection).or_else(|| request.get())
 }
 
-/// Counts the requests in flight on one connection. Each request carries it in its extensions; a guard is held while
-/// the request is worked on.
+/// Counts the requests in flight on one connection. It is stored in each request's extensions, and a guard is held
+/// while the request is processed.
 #[derive(Clone, Debug, Default)]
 pub struct InFlightRequests(Arc<Counts>);
 
@@ -258,7 +257,7 @@ struct Counts {
     now: AtomicUsize,
     /// Whether requests have overlapped since the flag was last read.
     met: AtomicBool,
-    /// Open streams, busy or not.
+    /// Number of open streams, including idle ones.
     streams: AtomicUsize,
     /// Bytes of unfinished messages from unauthenticated clients.
     unfinished_bytes: AtomicUsize,
@@ -286,7 +285,7 @@ impl InFlightRequests {
         self.0.unfinished_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes
     }
 
-    /// Releases held bytes.
+    /// Subtracts from the bytes buffered for the connection.
     pub(crate) fn release(&self, bytes: usize) {
         self.0.unfinished_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }

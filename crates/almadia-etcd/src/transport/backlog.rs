@@ -1,7 +1,7 @@
-//! Bounds the bytes of watch responses that connections have not written yet.
+//! Limits the memory used by watch responses that are buffered but not yet sent.
 //!
-//! HTTP/2 buffers up to about 100 KiB for each stream, which thousands of clients that do not read would multiply. While all streams
-//! together are above their share of the memory budget, each one gets its next frame only when nearly all earlier ones are written.
+//! HTTP/2 buffers up to about 100 KiB per stream, which adds up with thousands of stalled clients. While the total
+//! exceeds its memory budget, a stream may produce a frame only after nearly all of its earlier frames are written.
 
 use almadia_store::{MemoryPlan, MemoryShare};
 use bytes::Bytes;
@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::task::{Context, Poll};
 
-/// Bytes of a frame with a part of a large response, normally and while memory is short.
+/// Frame sizes for large responses: the default, and the size under memory pressure.
 const FRAME_BYTES: usize = 32 * 1024;
 const SHORT_FRAME_BYTES: usize = 8 * 1024;
 
-/// A stream's own backlog up to this size is always allowed and counts nowhere else: small events touch no shared counter.
+/// Per-stream backlog that is always allowed and excluded from the total, so small events avoid the shared counter.
 const OWN_BYTES_MAX: u64 = 4 * 1024;
 
-/// The memory of a frame beside its bytes, here and in HTTP/2's queue.
+/// Per-frame memory overhead in this module and in the HTTP/2 send queue.
 const FRAME_OVERHEAD_BYTES: u64 = 384;
 
 /// The backlog of all watch streams of a member.
@@ -60,7 +60,7 @@ impl Backlog {
         }
     }
 
-    /// Returns the size of the next frame, once the stream may make one. It waits only for its own client.
+    /// Polls until the stream may produce a frame, and returns its size. A stream never waits for other clients.
     pub(crate) fn poll_frame_bytes(&self, context: &Context<'_>) -> Poll<usize> {
         let counts = &self.counts;
         if counts.total.0.load(SeqCst) <= self.total_bytes_max {
@@ -75,7 +75,7 @@ impl Backlog {
         Poll::Ready(SHORT_FRAME_BYTES)
     }
 
-    /// Makes a frame of `bytes`, which counts until it is dropped.
+    /// Wraps `bytes` in a frame that counts towards the backlog until it is dropped.
     pub(crate) fn count(&self, bytes: Vec<u8>) -> Bytes {
         let memory = memory_of(&bytes);
         let is_in_total = self.counts.own_bytes.fetch_add(memory, SeqCst) + memory > OWN_BYTES_MAX;

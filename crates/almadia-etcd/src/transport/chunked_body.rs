@@ -1,8 +1,8 @@
 //! Sends large responses in chunks, encoded as the client reads them.
 //!
 //! A response is never buffered whole: small records are copied into chunks, large ones are sent from the store's
-//! memory. A client that stops reading loses its response after a while, and if it reads nothing else either, its
-//! connection.
+//! memory. If the client stops reading, the response is dropped after a timeout. If the whole connection has stalled,
+//! it is closed.
 
 use crate::transport::activity::{Activity, CloseReason};
 use crate::transport::response_budget::ResponsePermit;
@@ -22,19 +22,19 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// Larger responses are chunked. HTTP/2's library takes one chunk per stream before the client has room for it. A
-/// backup's messages, 32 KiB and their framing, are just below.
+/// Size above which a response is chunked. The HTTP/2 library buffers one chunk per stream regardless of flow control.
+/// Backup messages (32 KiB plus framing) are just below this size.
 pub(crate) const PIECE_BYTES: usize = 33 * 1024;
 
 /// Encoded messages that wait to be sent, and segments still to encode.
 #[derive(Default)]
 pub(crate) struct UnsentData {
     encoded: EncodeBuffer,
-    /// Comes after `encoded`.
+    /// Segments to send after `encoded`.
     segments: VecDeque<Segment>,
 }
 
-/// A large response that the client has not read to its end.
+/// A large response that the client has not fully read.
 struct UnreadResponse {
     rest: UnsentData,
     /// Reserved until the response ends.
@@ -43,11 +43,11 @@ struct UnreadResponse {
 
 /// The body of a large response.
 struct ChunkedBody {
-    /// None once it is complete, or was dropped.
+    /// The unread remainder, or `None` once the response is complete or dropped.
     untaken: Arc<Mutex<Option<UnreadResponse>>>,
     taken: Arc<AtomicU64>,
     is_over: bool,
-    /// The task of [`watch_over`].
+    /// Handle to the [`watch_over`] timeout task.
     timer: AbortHandle,
 }
 
@@ -57,7 +57,7 @@ impl Drop for ChunkedBody {
     }
 }
 
-/// Returns the HTTP response for a large message; cut off when the client reads nothing for `patience`.
+/// Returns the HTTP response for a large message. It is aborted if the client reads nothing for `patience`.
 pub(crate) fn respond(
     mut answer: impl EncodeResponse,
     connection: Option<Activity>,
@@ -76,7 +76,7 @@ pub(crate) fn respond(
     grpc_response(body(rest, permit, connection, patience))
 }
 
-/// Returns a body that is encoded as its client reads it, and cut off when the client reads nothing for `patience`.
+/// Returns a body that is encoded as its client reads it, and aborted if the client reads nothing for `patience`.
 pub(crate) fn body(
     rest: UnsentData,
     permit: Option<ResponsePermit>,
@@ -102,8 +102,8 @@ pub(crate) fn body(
     })
 }
 
-/// Drops a response that its client does not read. Ends the connection when nothing at all was written to it meanwhile: only that frees
-/// what HTTP/2's library holds.
+/// Drops a response that the client has stopped reading. Also closes the connection if nothing was written to it during
+/// the timeout, which is the only way to free the HTTP/2 library's buffers.
 async fn watch_over(
     untaken: Weak<Mutex<Option<UnreadResponse>>>,
     taken: Arc<AtomicU64>,
@@ -173,8 +173,8 @@ impl UnsentData {
         }
     }
 
-    /// Adds a message: encoded at once, or, for a large one, as segments. Nothing may be added before a large one has
-    /// been sent.
+    /// Appends a message. A small one is encoded immediately and a large one is queued as segments. Must not be called
+    /// while a large message is still unsent.
     pub(crate) fn add(&mut self, answer: impl EncodeResponse) {
         assert!(self.segments.is_empty(), "a large answer is under way");
         let len = answer.encoded_len();
@@ -189,7 +189,7 @@ impl UnsentData {
         }
     }
 
-    /// Returns whether this many bytes are ready, or any part of a large response.
+    /// Returns whether at least `bytes` bytes are ready or a large response is pending.
     pub(crate) fn has(&self, bytes: usize) -> bool {
         self.encoded.bytes.len() >= bytes || !self.encoded.whole.is_empty() || !self.segments.is_empty()
     }

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The connection of a request. Cheap to clone.
 ///
-/// The server makes one for each socket. A caller that passes requests to an [`ApiService`](crate::ApiService) in the same process
-/// may insert one into their extensions; requests without one count as a single connection.
+/// The server makes one for each socket. A caller that passes requests to an [`ApiService`](crate::ApiService) in the
+/// same process may insert one into their extensions; requests without one count as a single connection.
 #[derive(Clone, Debug, Default)]
 pub struct ClientConnection(Arc<Inner>);
 
@@ -17,14 +17,14 @@ pub struct ClientConnection(Arc<Inner>);
 struct Inner {
     id: Option<u64>,
     address: Option<SocketAddr>,
-    /// Nearly every connection has one user, so only the last is kept.
+    /// The most recent principal. Only one is cached, because nearly every connection has a single user.
     principal: Mutex<Option<Arc<Principal>>>,
 }
 
 /// One user on one connection.
 #[derive(Debug)]
 pub(crate) struct Principal {
-    /// The encoded [`Author`] of its writes.
+    /// The encoded [`Author`] of this user's writes.
     pub(crate) author: Bytes,
     /// The user, or else the name in the certificate; empty for an anonymous client.
     pub(crate) name: String,
@@ -51,13 +51,13 @@ impl ClientConnection {
         self.0.address
     }
 
-    /// Returns the connection with the user of its last write or large read.
+    /// Returns the client ID for this connection and the user of its last write or large read.
     pub(crate) fn last_client(&self) -> ClientId {
         let client = self.cached().as_ref().map(|principal| principal.client);
         client.unwrap_or(ClientId::new("", self.id()))
     }
 
-    /// Returns the principal for a request of this connection. The certificate counts only if there is no user.
+    /// Returns the principal for a request of this connection. The certificate is used only if there is no user.
     pub(crate) fn principal(
         &self,
         user: Option<&str>,

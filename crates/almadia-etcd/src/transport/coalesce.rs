@@ -1,15 +1,15 @@
-//! Gathers the writes of a connection into one per turn of its task.
+//! Coalesces a connection's writes into one system call per poll of its task.
 //!
-//! HTTP/2 hands each larger response to the socket on its own and flushes after it, which costs one system call per
-//! response. [`Coalesced`] buffers the bytes instead; a flush only marks them as due and asks the runtime for a wake-up
-//! after all other ready tasks (mostly other requests on the same connection: their responses join the buffer). The
-//! connection's next turn begins by reading, and there the buffer is written with one call. On a connection that has
-//! had one request at a time for a while, a flush writes at once: a lone client must not wait for others that do not
-//! exist. A full frame is the exception: the rest of a large response follows it.
+//! HTTP/2 writes and flushes each larger response separately, which costs one system call per response. [`Coalesced`]
+//! buffers the bytes instead. A flush only marks them as due and schedules a wake-up after all other ready tasks, which
+//! are mostly requests on the same connection whose responses are added to the buffer. The next poll of the connection
+//! starts with a read, which writes the buffer in one call. If the connection has had no concurrent requests recently,
+//! a flush writes immediately so that a sequential client is not delayed. A full frame is the exception, because the
+//! rest of a large response follows it.
 //!
-//! A write never waits for a timer; reading does, when a client resets many streams. Bytes stay no longer than one turn
-//! while the socket takes them, and never more than [`BUFFER_BYTES_MAX`]: at the bound a write goes to the socket at
-//! once, and waits when the socket is full. Shutting down writes the rest first.
+//! Writes never wait for a timer, but reads do when a client resets many streams. While the socket is writable, bytes
+//! are buffered for at most one poll. At [`BUFFER_BYTES_MAX`], a write goes to the socket immediately, and blocks if
+//! the socket is full. Shutdown flushes the buffer first.
 
 use crate::transport::activity::Activity;
 use crate::transport::request_kind;
@@ -28,45 +28,45 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 #[doc(hidden)]
 pub use self::{InFlightRequests as UnderWay, WorkGuard as Working};
 
-/// Maximum number of buffered bytes before a write goes to the socket. It fits the responses of one turn, and keeps
-/// hundreds of stalled clients cheap.
+/// Maximum number of buffered bytes before a write goes to the socket. It fits the responses of one poll, and bounds
+/// the memory used by hundreds of stalled clients.
 pub const BUFFER_BYTES_MAX: usize = 256 * 1024;
 
-/// A drained buffer larger than this is given back, so that connections which were busy once do not keep memory.
+/// Maximum capacity retained by a drained buffer, so that formerly busy connections release their memory.
 const BUFFER_BYTES_KEPT: usize = 32 * 1024;
 
-/// HTTP/2's usual largest frame. The library flushes after each, also in the middle of a response.
+/// The default maximum HTTP/2 frame size. The library flushes after each frame, even in the middle of a response.
 const FRAME_BYTES: usize = 16 * 1024;
 
-/// After reading this much, a connection lets its requests run. HTTP/2 would otherwise buffer a whole receive window
-/// before any request is counted against the memory budget.
+/// Number of bytes read after which a connection yields to its request tasks. HTTP/2 would otherwise buffer a whole
+/// receive window before any request is counted against the memory budget.
 const READ_BYTES_PER_TURN: usize = 256 * 1024;
 
-/// Flushes for which a connection counts as busy after two requests were in flight on it at the same time.
+/// Number of flushes for which a connection is considered busy after it had concurrent requests.
 const BUSY_FLUSHES: u32 = 64;
 
-/// A transport that gathers writes; see the module's documentation.
+/// A transport that coalesces writes. See the module documentation.
 #[derive(Debug)]
 pub struct Coalesced<IO> {
     io: IO,
-    /// Read from the socket and not passed on yet: the first bytes, or those that wait for the end of a pause.
+    /// Bytes read from the socket but not yet delivered, because of protocol detection or reset throttling.
     unread: BytesMut,
     /// Bytes read since the task last yielded for [`READ_BYTES_PER_TURN`].
     read_bytes: usize,
     buffer: Vec<u8>,
-    /// Bytes at the front of `buffer` that the socket has already taken.
+    /// Bytes at the front of `buffer` that have already been written to the socket.
     written: usize,
-    /// A flush was requested and is still to be done.
+    /// Whether a flush is pending.
     due: bool,
     turn: Arc<FlushWaker>,
     activity: Activity,
-    /// Flushes for which the connection still counts as busy.
+    /// Number of flushes remaining until the connection is no longer considered busy.
     busy_flushes: u32,
     resets: Resets,
     reset_pause: ResetPause,
 }
 
-/// Wakes the task when the runtime has run what was ready at the flush.
+/// Wakes the connection's task after the runtime has run the tasks that were ready at the time of the flush.
 #[derive(Debug, Default)]
 struct FlushWaker {
     has_come: AtomicBool,
@@ -84,10 +84,10 @@ impl Wake for FlushWaker {
 }
 
 impl FlushWaker {
-    /// Has the current task woken, with `has_come` set, once what else is ready has run.
+    /// Schedules a wake-up of the current task, with `has_come` set, after all other ready tasks have run.
     ///
-    /// Polling tokio's own yield once does that without telling another thread that there is work, which would cost a
-    /// system call each time; outside a tokio runtime it wakes the task at once.
+    /// Polling tokio's yield future once achieves this without notifying another worker thread, which would cost a
+    /// system call. Outside a tokio runtime, the task is woken immediately.
     fn ask(self: &Arc<Self>, cx: &Context<'_>) {
         self.has_come.store(false, Ordering::Release);
         *self.task.lock().unwrap_or_else(PoisonError::into_inner) = Some(cx.waker().clone());
@@ -100,7 +100,7 @@ impl FlushWaker {
 }
 
 impl<IO> Coalesced<IO> {
-    /// Wraps a transport and notes its traffic in `activity`.
+    /// Wraps a transport and records its traffic in `activity`.
     pub fn new(io: IO, activity: Activity) -> Self {
         Self {
             io,
@@ -142,7 +142,7 @@ impl<IO: AsyncRead + Unpin> Coalesced<IO> {
 }
 
 impl<IO: AsyncWrite + Unpin> Coalesced<IO> {
-    /// Writes until the buffer is empty or the socket takes no more (then the task is woken when it does).
+    /// Writes until the buffer is empty or the socket would block, in which case the task is woken once it is writable.
     fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_make_room(cx))?;
         if self.buffer.capacity() > BUFFER_BYTES_KEPT {
@@ -223,7 +223,7 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Coalesced<IO> {
         Poll::Ready(Ok(count))
     }
 
-    /// Writes at once when nothing is likely to join; else marks the buffer as due and asks for another turn.
+    /// Writes immediately if no further responses are expected. Otherwise defers the flush to the next poll.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.buffer.is_empty() || self.due {
             return Poll::Ready(Ok(()));
@@ -250,7 +250,7 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Coalesced<IO> {
         Pin::new(&mut self.io).poll_shutdown(cx)
     }
 
-    /// Not vectored: HTTP/2 then copies responses of up to a kilobyte itself and calls less often.
+    /// Returns false, so that HTTP/2 copies responses of up to 1 KiB into its own buffer and issues fewer writes.
     fn is_write_vectored(&self) -> bool {
         false
     }

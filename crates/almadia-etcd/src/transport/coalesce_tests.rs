@@ -1,4 +1,4 @@
-//! Tests that no byte is lost or reordered, and that one turn makes one write.
+//! Tests that coalescing preserves all bytes in order, with one write per poll.
 
 use super::*;
 use crate::limits::Limits;
@@ -266,7 +266,7 @@ async fn read_resets(resets: usize, activity: Activity) {
     assert_eq!(received, sent);
 }
 
-/// Each reset that is passed on costs a task until the pause is over, so the bound must hold within a single read too.
+/// Each forwarded reset occupies a task until the pause ends, so the limit must also hold within a single read.
 #[tokio::test(start_paused = true)]
 async fn read_stops_at_reset_limit() {
     let begun = Instant::now();

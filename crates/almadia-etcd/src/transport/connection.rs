@@ -1,6 +1,6 @@
 //! Serves one connection, HTTP/1 or HTTP/2, until it ends, stalls or misbehaves.
 //!
-//! It decides nothing about a request. Bounds of a connection: docs/internals/limits.md.
+//! Request handling is delegated to the router. See docs/internals/limits.md for the connection limits.
 
 use super::activity::{Activity, CloseReason, RequestGuard};
 use super::authority::AuthorityFilter;
@@ -37,23 +37,23 @@ use tonic::codegen::http;
 /// Minimum size of the HTTP/1 read buffer, which must fit the largest headers.
 const HTTP1_BUFFER_BYTES_MIN: usize = 8 * 1024;
 
-/// Response bytes per stream that HTTP/2 buffers ahead of the client: a few chunks of a large one.
+/// Size of the HTTP/2 send buffer per stream, which fits a few chunks of a large response.
 const SEND_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Maximum number of streams reset before they are accepted. `--max-cancelled-requests` limits all cancellations, so
-/// this replaces the library's default of 20 with more than is read at a time.
+/// this raises the library's default of 20 above the number of resets that one read can deliver.
 const UNSEEN_RESETS_MAX: usize = 4096;
 
 /// Maximum number of stream errors that a client may cause during a connection's lifetime.
 const STREAM_ERRORS_MAX: usize = 10_000;
 
-/// Maximum time for which a connection is held during startup, while its client may use another member.
+/// Maximum time for which a handshake is delayed during startup. The client can use another member meanwhile.
 const HELD_MAX: Duration = Duration::from_secs(5);
 
-/// The time in which a connection beyond the connection limit must send its probe.
+/// Timeout for a connection over the connection limit to send its probe request.
 const OVERFLOW_MAX: Duration = Duration::from_secs(1);
 
-/// At a stop, how long to wait for the first bytes of a new client, and how often to check.
+/// Timeout and polling interval for the first bytes of a new connection during shutdown.
 const FIRST_WORDS_MAX: Duration = Duration::from_millis(200);
 const FIRST_WORDS_PAUSE: Duration = Duration::from_millis(5);
 
@@ -108,7 +108,7 @@ impl Protocol {
         }
     }
 
-    /// Serves a connection until it is over. When `stop` is done, no new requests are taken and those in flight are finished.
+    /// Serves a connection until it closes. Once `stop` completes, drains in-flight requests and accepts no new ones.
     pub(crate) async fn serve<IO>(
         &self,
         io: Coalesced<IO>,
@@ -177,10 +177,10 @@ impl Protocol {
     }
 }
 
-/// Holds a gRPC client back until the member has `started`, and never admits it beyond the connection limit.
+/// Delays a gRPC handshake until the member has `started`. Never admits a gRPC client over the connection limit.
 ///
-/// A gRPC client sends requests to every server that has answered its handshake. As long as this one is silent, the client
-/// uses the other members, and can be sure that no request has been lost here. Returns false when it has waited too long.
+/// A gRPC client sends requests to every server that has completed the handshake. Until this one does, the client uses
+/// the other members and no request can be lost here. Returns false on timeout.
 pub(crate) async fn admit<IO: AsyncRead + Unpin>(
     io: &mut Coalesced<IO>,
     slot: &ConnectionSlot,
@@ -206,8 +206,8 @@ pub(crate) async fn admit<IO: AsyncRead + Unpin>(
     }
 }
 
-/// Completes after `stop`, but first waits a moment for a client that has just connected: its request may be on its way, and the client
-/// could not tell whether it was executed.
+/// Completes after `stop`, with a grace period for a client that has just connected. Its request may be in transit, and
+/// the client could not tell whether it was executed.
 async fn after_first_words(stop: impl Future<Output = ()>, activity: &Activity) {
     stop.await;
     let last = Instant::now() + FIRST_WORDS_MAX;
@@ -219,11 +219,10 @@ async fn after_first_words(stop: impl Future<Output = ()>, activity: &Activity) 
 /// The request handler, which decouples connections from the router.
 pub(crate) type Handler = Arc<dyn Fn(http::Request<Body>) -> ResponseFuture + Send + Sync>;
 
-/// A response future.
 pub(crate) type ResponseFuture =
     Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallible>> + Send>>;
 
-/// The requests of one connection.
+/// The service that handles the requests of one connection.
 pub(crate) struct Requests {
     handler: Handler,
     stream_limit: StreamLimit,

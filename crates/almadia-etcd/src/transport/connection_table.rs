@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 /// Minimum interval between warnings about the connection limit.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
-/// Connections of [`Pool::Metrics`] and of [`Pool::Overflow`], each. It is below what the listeners accept, so that
-/// one more can arrive and evict an idle one.
+/// Connection limit for each of [`Pool::Metrics`] and [`Pool::Overflow`]. It is below the listeners' limit, so that a
+/// new connection can be accepted and evict an idle one.
 const PROBE_CONNECTIONS_MAX: usize = 128;
 
 /// Connections that share a limit, and evict only each other.
@@ -44,9 +44,9 @@ struct Inner {
 #[derive(Debug, Default)]
 struct OpenConnections {
     next: u64,
-    /// Bytes of closed connections: received, sent.
+    /// Total bytes received and sent by closed connections.
     past: (u64, u64),
-    /// The connections of each [`Pool`], by number.
+    /// The connections of each [`Pool`], keyed by connection ID.
     pools: [BTreeMap<u64, Entry>; 3],
     warned: Option<Instant>,
 }
@@ -121,7 +121,7 @@ impl ConnectionTable {
         })
     }
 
-    /// Bytes of all connections so far, received and sent.
+    /// Returns the total bytes received and sent across all connections.
     pub(crate) fn bytes(&self) -> (u64, u64) {
         let open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
         let seen = open.entries().map(|entry| entry.activity.seen());

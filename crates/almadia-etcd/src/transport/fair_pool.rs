@@ -1,10 +1,11 @@
-//! Shares a quantity fairly among clients, so that no client can keep the others out.
+//! Shares a limited resource fairly among clients, so that no client starves the others.
 //!
-//! A client may take more only while what stays free is at least a multiple of what it already holds (dynamic thresholds, as in the
-//! shared buffers of network switches). So the more clients are busy, the less each one gets, and some is always left for the next one.
-//! Waiting requests are served in the order of a [`FairQueue`], and those of one connection in their order of arrival.
+//! A client may acquire more only while the remaining free capacity is at least a multiple of its current allocation
+//! (dynamic thresholds, as in the shared buffers of network switches). Shares therefore shrink as more clients become
+//! active, and some capacity always remains for a new client. Waiters are served in [`FairQueue`] order, and in FIFO
+//! order within a connection.
 //!
-//! [`Ledger`] decides and has no clock, lock or task. [`FairPool`] makes callers wait for its decisions.
+//! [`Ledger`] implements the policy without clocks, locks or tasks. [`FairPool`] is its async wrapper.
 
 use almadia_command::Priority;
 use almadia_member::ClientId;
@@ -16,10 +17,10 @@ use tokio::sync::oneshot;
 /// A named user is limited to this multiple of the free capacity, across all connections.
 const USER_FREE_FACTOR: u64 = 7;
 
-/// The lowest cost of a request in the queue. It keeps all requests of a connection in one size class, and so in order.
+/// Minimum queueing cost of a request. It keeps a connection's requests in one size class, which preserves their order.
 const COST_MIN: u64 = 96 * 1024;
 
-/// A part of the capacity that was given to a client.
+/// An amount of capacity allocated to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Grant {
     client: ClientId,
@@ -35,7 +36,7 @@ struct Ledger<W> {
     /// A client that holds `n` gets more only if `n * reserve_factor` stays free.
     reserve_factor: u64,
     used: u64,
-    /// The part of `used` in grants that have overtaken.
+    /// The portion of `used` held by grants that overtook a waiting client.
     overtaken: u64,
     /// The amount held by each connection and each user, if non-zero.
     held: BTreeMap<ClientId, u64>,
@@ -99,7 +100,7 @@ impl<W> Ledger<W> {
         subtract(&mut self.held_by_user, grant.client.user, grant.amount);
     }
 
-    /// Grants the next request that may proceed. One that exceeds the capacity gets all of it.
+    /// Grants the next request that may proceed. The requested amount is clamped to the capacity.
     fn grant_next(&mut self) -> Option<(Grant, W)> {
         let free = self.capacity.saturating_sub(self.used);
         // The first client that holds nothing and must wait is passed only by what leaves its amount: it cannot starve.
@@ -131,7 +132,7 @@ impl<W> Ledger<W> {
         Some((grant, request.waiter))
     }
 
-    /// Anonymous clients need not belong together, so only the shares of their connections limit them.
+    /// Returns whether a user exceeds its share. Anonymous clients may be unrelated, so only connection limits apply.
     fn has_taken_its_share(&self, user: u64, free: u64) -> bool {
         let held = self.held_by_user.get(&user).copied().unwrap_or(0);
         user != ClientId::default().user && held > free.saturating_mul(USER_FREE_FACTOR)
@@ -148,7 +149,7 @@ fn subtract<K: Ord>(amounts: &mut BTreeMap<K, u64>, key: K, amount: u64) {
     }
 }
 
-/// A capacity that clients share. Cheap to clone.
+/// A weighted semaphore that is fair across clients. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct FairPool(Arc<Mutex<Ledger<oneshot::Sender<Share>>>>);
 
@@ -168,17 +169,17 @@ struct Queued<'a> {
 }
 
 impl FairPool {
-    /// One client gets about `1 / (1 + reserve_factor)` of the capacity, or one share of any size.
+    /// Creates a pool. A client gets about `1 / (1 + reserve_factor)` of the capacity, or one grant of any size.
     pub(crate) fn new(capacity: u64, reserve_factor: u64) -> Self {
         Self(Arc::new(Mutex::new(Ledger::new(capacity.max(1), reserve_factor))))
     }
 
-    /// Changes the capacity for the shares that are granted from now on.
+    /// Changes the capacity. Existing shares are not affected.
     pub(crate) fn resize(&self, capacity: u64) {
         self.ledger().capacity = capacity.max(1);
     }
 
-    /// Whether `client` has a request waiting, its user waits for the most, and `count` or more requests wait in all.
+    /// Returns whether at least `count` requests are queued, `client` has one, and its user has the largest demand.
     pub(crate) fn is_crowded_by(&self, client: ClientId, count: usize) -> bool {
         let ledger = self.ledger();
         ledger.waiting.len() >= count
@@ -243,7 +244,7 @@ impl Drop for Queued<'_> {
 mod tests {
     use super::*;
 
-    /// Queues the requests, as (client, amount), and returns what is granted then.
+    /// Queues (client, amount) requests and returns the resulting grants.
     fn ask(ledger: &mut Ledger<()>, requests: &[(u64, u64)]) -> Vec<Grant> {
         for (client, amount) in requests {
             ledger.request(ClientId::new("", *client), *amount, ());

@@ -26,7 +26,7 @@ pub(super) struct PendingResponses {
     reader: AtomicWaker,
 }
 
-/// Counts as a pending response until it is dropped.
+/// Guard that marks a response as pending.
 pub(super) struct PendingResponse(Arc<PendingResponses>);
 
 /// A connection that reports the end of file only when no response is pending.
@@ -34,9 +34,9 @@ pub(super) struct HalfClosable<IO> {
     io: IO,
     pending: Arc<PendingResponses>,
     activity: Activity,
-    /// The end of file is reported anyway once nothing was written for this long: the request may be truncated.
+    /// Time without writes after which EOF is reported regardless, because the request may be truncated.
     timeout: Duration,
-    /// Set from the end of file on, with the bytes that had been written when the timer started.
+    /// The timer that starts at EOF, and the number of bytes written when it started.
     timer: Option<(Pin<Box<Sleep>>, u64)>,
 }
 

@@ -1,6 +1,6 @@
 //! Decides whether a connection has stalled, by comparing its counters between checks.
 //!
-//! Reads no clock.
+//! The caller supplies the current time.
 
 use super::activity::{ActivitySnapshot, CloseReason};
 use std::time::{Duration, Instant};
@@ -38,7 +38,7 @@ impl IdleTimer {
         self.quiet_since
     }
 
-    /// Compares the counters; returns why the connection should end, if it should.
+    /// Compares the counters with the previous check, and returns the reason to close the connection, if any.
     pub(super) fn look(&mut self, seen: ActivitySnapshot, now: Instant) -> Option<CloseReason> {
         let last = std::mem::replace(&mut self.last, seen);
         if seen.is_working || seen.begun != last.begun {
@@ -73,7 +73,7 @@ mod tests {
     const HEADER: Duration = Duration::from_secs(10);
     const IDLE: Duration = Duration::from_secs(60);
 
-    /// Checks once a second; returns at which second the connection ended, and why.
+    /// Runs one check per second, and returns the time in seconds and the reason if the connection is closed.
     fn watch(seen: impl IntoIterator<Item = ActivitySnapshot>) -> Option<(usize, CloseReason)> {
         let start = Instant::now();
         let mut patience = IdleTimer::new(HEADER, IDLE, start);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// The longest wait for the client to close the connection. After that the socket is closed anyway.
+/// Maximum time to wait for the client to close the connection. After that the socket is closed anyway.
 const LINGER_MAX: Duration = Duration::from_millis(500);
 
 /// A connection whose `poll_shutdown` can wait for the client's end of file, discarding its input.

@@ -1,7 +1,7 @@
-//! Reads the messages of one request within bounds on bytes, time and shared memory.
+//! Reads the messages of one request, enforcing size, time and memory limits.
 //!
-//! A message that arrives whole is not copied. Another is buffered, and grows with the bytes that have arrived: its
-//! declared length reserves nothing. It reads no further than it is polled, so HTTP/2's flow control bounds the rest.
+//! A message that arrives in one piece is not copied. Otherwise its buffer grows as bytes arrive, and is never
+//! preallocated from the declared length. The body is read on demand, so HTTP/2 flow control bounds the rest.
 
 use crate::error::ApiError;
 use crate::metrics::Bounds;
@@ -39,7 +39,7 @@ pub(crate) struct MessageBounds {
     pub(crate) metrics: Bounds,
 }
 
-/// The compression of messages, by the request's headers.
+/// The message compression declared in the request headers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
     Identity,
@@ -59,7 +59,7 @@ impl Encoding {
     }
 }
 
-/// The messages of one request, as bytes.
+/// Reads the undecoded messages of one request.
 pub(crate) struct MessageReader {
     body: Body,
     encoding: Encoding,
@@ -363,7 +363,7 @@ pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Status> {
     })
 }
 
-/// The messages of a request, in order.
+/// A stream of the decoded messages of a request.
 pub struct Messages<M> {
     reader: MessageReader,
     /// Called when a message is only partially received.

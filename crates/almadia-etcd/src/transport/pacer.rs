@@ -1,11 +1,11 @@
-//! Shares the runtime's time for large responses and streams fairly among clients.
+//! Schedules large responses and streams fairly across clients.
 //!
-//! The runtime runs ready tasks in order, so a client with a thousand busy streams would get a thousand turns for each
-//! turn of another client. Work that moves many bytes therefore takes a turn from a [`FairQueue`], which releases one
-//! *lap* of bytes each time the runtime has run its other tasks. A lap never waits for a client.
+//! The runtime polls ready tasks in order, so a client with a thousand busy streams would be polled a thousand times as
+//! often as another client. Bulk transfers therefore wait for a turn in a [`FairQueue`], which releases the byte budget
+//! of one round (a *lap*) each time the runtime has run its other tasks. A round never waits for a client.
 //!
-//! That alone keeps every core busy, and a small request then waits for a core at each of its thread switches. So while
-//! another user makes small requests and there is work forevery thread, there is a pause between two laps.
+//! That alone still saturates every core, which delays a small request at each thread switch. The pacer therefore
+//! pauses between rounds while another user is making small requests and all threads are busy.
 
 use almadia_command::Priority;
 use almadia_member::ClientId;
@@ -23,26 +23,26 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
 
-/// The bytes of a lap, for each thread of the runtime.
+/// Byte budget of a scheduling round, per runtime thread.
 const LAP_BYTES_PER_THREAD: u64 = 128 * 1024;
 
-/// A body takes a turn whenever it has sent this much, so that small responses and quiet streams rarely take one.
+/// Number of bytes that a body sends between turns, so that small responses and idle streams rarely queue.
 const TURN_BYTES: u64 = 64 * 1024;
 
-/// Added to the size of a frame, for the work that any frame causes.
+/// Fixed processing cost that is added to the size of each frame.
 const FRAME_OVERHEAD_BYTES: u64 = 1024;
 
-/// The pause between two laps, which tokio rounds up to its next millisecond.
+/// Pause between scheduling rounds, which tokio rounds up to the next millisecond.
 const LAP_PAUSE: Duration = Duration::from_millis(1);
 
-/// Laps have pauses for this long after a small request of another user.
+/// Time for which pauses stay enabled after a small request from another user.
 const PAUSING_FOR: Duration = Duration::from_millis(20);
 
-/// The turns of all clients of a member. Each stream waits for at most one, which bounds the queue. Cheap to clone.
+/// Schedules bulk transfers across clients. Each stream queues at most once, which bounds the queue. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Pacer {
     laps: Arc<Mutex<PacingRounds>>,
-    /// Whether the current lap is used up, for readers without the lock.
+    /// Whether the current round's budget is exhausted. Readable without the lock.
     is_saturated: Arc<AtomicBool>,
 }
 
@@ -50,10 +50,10 @@ pub(crate) struct Pacer {
 struct PacingRounds {
     threads: usize,
     lap_bytes: u64,
-    /// While this is below `lap_bytes`, nothing waits and no task runs the laps.
+    /// Bytes spent in this round. While below `lap_bytes`, the queue is empty and no scheduler task runs.
     spent_bytes: u64,
     waiting: FairQueue<(u64, oneshot::Sender<()>)>,
-    /// The user that asked for the latest turn.
+    /// The user that most recently requested a turn.
     last_user: u64,
     pausing_until: Option<Instant>,
 }
@@ -106,7 +106,7 @@ impl Pacer {
         })
     }
 
-    /// `None` if the work fits into the current lap.
+    /// Queues for a turn, or returns `None` if the work fits in the current round's budget.
     fn request(&self, client: ClientId, bytes: u64) -> Option<oneshot::Receiver<()>> {
         let mut laps = self.laps();
         laps.last_user = client.user;
@@ -124,7 +124,7 @@ impl Pacer {
         None
     }
 
-    /// Runs laps until one is not used up.
+    /// Runs scheduling rounds until one does not exhaust its budget.
     async fn run(self) {
         loop {
             if self.laps().needs_pause() {
@@ -146,12 +146,12 @@ impl Pacer {
 }
 
 impl PacingRounds {
-    /// Fewer streams than threads leave a thread free, so they need no pause.
+    /// Returns whether to pause between rounds. With fewer streams than threads, a thread is free and none is needed.
     fn needs_pause(&self) -> bool {
         self.waiting.len() >= self.threads && self.pausing_until.is_some_and(|until| Instant::now() < until)
     }
 
-    /// Releases the turns of a new lap. Returns whether they have used it up.
+    /// Starts a new round and wakes waiters. Returns whether they exhausted its budget.
     fn begin(&mut self) -> bool {
         self.spent_bytes = 0;
         while self.spent_bytes < self.lap_bytes {
@@ -166,7 +166,7 @@ impl PacingRounds {
     }
 }
 
-/// A body that pays for its frames after it has sent them, so that it holds nothing while it waits.
+/// A body that is charged for frames after sending them, so that it buffers nothing while it waits.
 struct PacedBody {
     body: Body,
     pacer: Pacer,
@@ -220,7 +220,7 @@ mod tests {
     use tokio::task::JoinSet;
 
     #[tokio::test(start_paused = true)]
-    async fn pauses_only_shortly_after_request_of_another_user() {
+    async fn pacer_pauses_only_while_another_user_is_active() {
         for (user, streams, pauses) in [("flood", 8, false), ("quiet", 8, true), ("quiet", 1, false)] {
             let (pacer, flood, started_at) = (Pacer::new(2), ClientId::new("flood", 0), Instant::now());
             pacer.turn(flood, 2 * LAP_BYTES_PER_THREAD).await;

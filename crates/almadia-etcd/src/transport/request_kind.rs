@@ -27,7 +27,7 @@ pub(super) fn may_be_grpc(first: &[u8]) -> Option<bool> {
     (first.len() > READ_AHEAD_BYTES_MAX).then_some(true)
 }
 
-/// Whether a supervisor or a metrics collector sends such requests. They are served beyond the limits for clients.
+/// Returns whether the request is a health probe or a metrics scrape. These are exempt from the client limits.
 pub(super) fn is_probe<B>(request: &Request<B>) -> bool {
     let path = request.uri().path();
     match *request.method() {
@@ -39,7 +39,7 @@ pub(super) fn is_probe<B>(request: &Request<B>) -> bool {
     }
 }
 
-/// Whether an HTTP/1 request waits for other clients, so that its own client cancels it by closing the connection.
+/// Returns whether an HTTP/1 request can block on other clients. Closing the connection cancels such a request.
 pub(super) fn is_open_ended<B>(request: &Request<B>) -> bool {
     ["/watch", "/lock/lock", "/election/campaign", "/election/observe"]
         .iter()

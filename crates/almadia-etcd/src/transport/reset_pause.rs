@@ -1,7 +1,7 @@
-//! Pauses the reading of connections that reset many streams.
+//! Throttles reads on connections that reset many streams.
 //!
-//! Each reset costs a task. In a pause the tasks of the cancelled requests end; otherwise they would pile up. The pauses of all
-//! connections end one after the other, so that a flood costs the same with 10 connections as with 300.
+//! Each reset occupies a task, and pausing lets those tasks finish instead of accumulating. Pauses are staggered across
+//! connections, so that a flood costs the same with 10 connections as with 300.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,22 +9,22 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 
-/// Streams that a client may reset within [`COUNTED_FOR`] before a pause.
+/// Number of streams that a client may reset within [`COUNTED_FOR`] before a pause.
 pub(super) const RESETS_AT_ONCE: usize = 64;
 
 /// Time window in which resets are counted, so that occasional resets never cause a pause.
 pub(super) const COUNTED_FOR: Duration = Duration::from_secs(1);
 
-/// The shortest pause: thousands of deadlines that pass together are still read within a second.
+/// Minimum pause. It is short enough to process thousands of simultaneously expired deadlines within a second.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(20);
 
-/// The longest pause, well below the time in which a client expects the response to a ping.
+/// Maximum pause, well below the ping timeout of clients.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Interval between the ends of pauses. It allows 21,000 resets per second in total, or 64 per connection if higher.
 pub(super) const PAUSES_APART: Duration = Duration::from_millis(3);
 
-/// The end of the last pause of all connections. Cheap to clone.
+/// The latest pause deadline across all connections. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LastPause(Arc<Mutex<Option<Instant>>>);
 
@@ -65,7 +65,7 @@ impl ResetPause {
         Poll::Ready(RESETS_AT_ONCE - self.resets)
     }
 
-    /// Counts resets that were read, and begins a pause at the bound.
+    /// Records received resets, and starts a pause when the limit is reached.
     pub(super) fn note(&mut self, resets: usize) {
         if resets == 0 {
             return;

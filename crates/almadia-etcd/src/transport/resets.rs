@@ -1,11 +1,11 @@
-//! Counts the streams that an HTTP/2 client resets, in the bytes that it sends.
+//! Counts stream resets by scanning the bytes that an HTTP/2 client sends.
 //!
-//! The library hides some of them: a request that is cancelled while its body is awaited looks like an answered one.
-//! Flags and payloads are skipped; an HTTP/1 client resets nothing.
+//! The library does not report all resets: a request that is cancelled while its body is awaited looks like a completed
+//! one. Flags and payloads are skipped. The count is always zero for HTTP/1.
 
 use super::activity::PREFACE;
 
-/// Length, kind, flags and stream of a frame (RFC 9113, section 4.1).
+/// Size of a frame header: length, type, flags and stream ID (RFC 9113, section 4.1).
 const HEAD_BYTES: usize = 9;
 
 const RST_STREAM: u8 = 3;
@@ -23,7 +23,7 @@ pub(crate) struct Resets {
 }
 
 impl Resets {
-    /// Counts the resets in `bytes`, which follow those of the last call. Stops at `resets_max`, and leaves the rest in `bytes`.
+    /// Continues the scan and counts the resets in `bytes`. Stops at `resets_max`, leaving the remainder in `bytes`.
     pub(crate) fn count(&mut self, bytes: &mut &[u8], resets_max: usize) -> usize {
         let mut resets = 0;
         while !bytes.is_empty() && resets < resets_max {

@@ -1,9 +1,9 @@
 //! Shares a memory budget among the responses of all clients.
 //!
-//! A response costs what it holds beside the store until its client has read it: references to its records, and the evicted ones
-//! themselves. Tiny responses need no permit. Small and large ones have a pool each, so that a get never waits behind a list, and each pool
-//! is shared fairly among users and their connections ([`FairPool`]). Very large responses are built off the request threads, so that small requests do
-//! not wait behind them.
+//! Until it is read, a response is charged for the memory it holds outside the store: record references, and evicted
+//! records loaded from disk. Tiny responses need no permit. Small and large ones have a pool each, so that a get never
+//! waits behind a list, and each pool is shared fairly among users and their connections ([`FairPool`]). Very large
+//! responses are built off the request threads, so that small requests do not wait behind them.
 
 use crate::error::ApiError;
 use crate::metrics::Bounds;
@@ -14,22 +14,22 @@ use almadia_store::{MemoryPlan, MemoryShare, PagingBudget};
 use std::pin::pin;
 use std::sync::Arc;
 
-/// Responses of up to this many keys need no permit: a client may have as many as requests, and each holds no more than
-/// one chunk ([`crate::transport::chunked_body`]).
+/// Maximum number of keys in a response that needs no permit. The request limit bounds the number of such responses,
+/// and each buffers at most one chunk ([`crate::transport::chunked_body`]).
 pub(crate) const SMALL_KEYS_MAX: u64 = 2 * 1024;
 
 /// Responses that load up to this many bytes from disk need no permit.
 pub(crate) const TINY_LOAD_BYTES_MAX: u64 = 32 * 1024;
 
-/// A response is small up to this many bytes, and whatever its size if it has no more keys than a transaction with a read of one key in
-/// each branch.
+/// Maximum size of a small response. A response of any size is also small if it has at most `SINGLE_KEYS_MAX` keys,
+/// which covers a transaction that reads one key in each branch.
 const SMALL_BYTES_MAX: u64 = 256 * 1024;
 const SINGLE_KEYS_MAX: u64 = 2;
 
 /// Maximum size of a small response that is buffered as text, which takes four times the size of its message.
 const SMALL_TEXT_BYTES_MAX: u64 = 384 * 1024;
 
-/// Beside their share of the memory plan, small responses are limited to a quarter of `--max-answer-bytes`, or to this.
+/// The small pool is capped by the memory plan, and by the larger of `--max-answer-bytes` / 4 and a fixed minimum.
 const SMALL_POOL_SHARE: u64 = 4;
 const SMALL_POOL_BYTES_MIN: u64 = 8 << 20;
 
@@ -37,27 +37,27 @@ const SMALL_POOL_BYTES_MIN: u64 = 8 << 20;
 const LARGE_RESERVE_FACTOR: u64 = 1;
 const SMALL_RESERVE_FACTOR: u64 = 7;
 
-/// One response may load a third of the memory budget from disk. Always enough for the largest value, and
-/// never more than a gRPC message holds.
+/// One response may load up to a third of the memory budget from disk. The limit is at least the maximum value size and
+/// at most the maximum gRPC message size.
 const LOAD_BUDGET_SHARE: u64 = 3;
 const LOAD_BYTES: (u64, u64) = (16 << 20, u32::MAX as u64);
 
-/// Responses of up to this many keys are built at once.
+/// Maximum number of keys in a response that is built inline on the request thread.
 const QUICK_KEYS_MAX: u64 = 16 * 1024;
 
-/// Bytes for a reference to a record, with the spare capacity of a growing list.
+/// Memory per record reference, including spare vector capacity.
 const KEY_BYTES: u64 = 16;
 
 /// Maximum number of waiting responses per pool. Further ones are rejected, but only for the user with the largest
 /// demand, on connections that already have one waiting.
 const WAITING_MAX: usize = 4096;
 
-/// The budget of all responses.
+/// The memory budget shared by all responses.
 #[derive(Debug)]
 pub(crate) struct ResponseBudget {
-    /// `--max-answer-bytes`.
+    /// The value of `--max-answer-bytes`.
     bytes_max: u64,
-    /// The memory budget, which may be the lower bound, and may change.
+    /// The member's memory budget, which can change at runtime and may impose a lower limit.
     paging: Option<Arc<PagingBudget>>,
     messages: Pools,
     /// Pools for responses that are buffered as text. They are separate because such a response already holds a permit
@@ -119,7 +119,7 @@ impl ResponseBudget {
         self.bytes_max / KEY_BYTES
     }
 
-    /// Bytes of evicted records that one response may load.
+    /// Returns the maximum size of evicted records that one response may load from disk.
     pub(crate) fn load_bytes_max(&self) -> u64 {
         (self.plan().budget_bytes() / LOAD_BUDGET_SHARE).clamp(LOAD_BYTES.0, LOAD_BYTES.1)
     }
@@ -153,8 +153,8 @@ impl ResponseBudget {
         Ok(Some(self.take(pool, client, bytes).await))
     }
 
-    /// Returns a permit for a response that is buffered whole, as JSON is, with this many bytes; waits for its turn.
-    /// One that exceeds its whole pool gets all of it.
+    /// Waits for a permit for a fully buffered response of `bytes` bytes, such as JSON. The amount is clamped to the
+    /// pool's capacity.
     pub(crate) async fn acquire_for_text(&self, client: ClientId, bytes: u64) -> ResponsePermit {
         let share_bytes = self.plan().bytes(MemoryShare::JsonResponses) / 2;
         let (pool, bytes) = self.pool(&self.texts, bytes <= SMALL_TEXT_BYTES_MAX, share_bytes, bytes);
@@ -201,7 +201,7 @@ impl ResponseBudget {
         }
     }
 
-    /// Like [`ResponseBudget::build_for`], for rare requests, which share the turns of one client.
+    /// Like [`ResponseBudget::build_for`], for rare requests, which are all scheduled as a single client.
     pub(crate) async fn build<T: Send + 'static>(
         &self,
         keys: u64,
@@ -210,7 +210,7 @@ impl ResponseBudget {
         self.build_for(ClientId::default(), keys, build).await
     }
 
-    /// Builds a response of this many keys; a large one off the request threads, a few at a time.
+    /// Builds a response of `keys` keys. Large ones are built off the request threads, with limited concurrency.
     pub(crate) async fn build_for<T: Send + 'static>(
         &self,
         client: ClientId,
@@ -231,7 +231,7 @@ impl ResponseBudget {
     }
 }
 
-/// Counts as waiting until it is dropped.
+/// Guard that counts a response as waiting for a permit.
 struct WaiterGuard<'a>(&'a Bounds);
 
 impl Drop for WaiterGuard<'_> {
@@ -260,7 +260,7 @@ mod tests {
         ResponseBudget::new(256 << 20, Some(paging), Metrics::default().bounds)
     }
 
-    /// Returns the permits that a client gets without waiting, of 100 that it asks for.
+    /// Requests 100 permits for a client, and returns those that are granted immediately.
     fn take_all(budget: &ResponseBudget, client: u64, keys: u64, bytes: u64) -> Vec<ResponsePermit> {
         let take = |_| {
             budget
@@ -273,7 +273,7 @@ mod tests {
 
     /// Clients that do not read their lists must not delay other gets. A single such client must not delay other lists.
     #[test]
-    fn unread_lists_leave_memory_for_others() {
+    fn unread_list_responses_do_not_starve_other_clients() {
         let budget = budget(64 * MIB);
         let pages = [1, 2, 3].map(|client| take_all(&budget, client, 40, 20 * MIB));
         assert_eq!(pages.each_ref().map(Vec::len), [1, 1, 0]);
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn unread_gets_leave_memory_for_others() {
+    fn unread_get_responses_do_not_starve_other_clients() {
         let budget = budget(64 * MIB);
         let unread: Vec<_> = (0..20)
             .map(|client| take_all(&budget, client, 1, 64 * 1024))

@@ -16,8 +16,8 @@ struct BudgetedText {
     watchdog: AbortHandle,
 }
 
-/// Makes the frame. The connection is closed if its client reads nothing for `timeout` and other responses wait for
-/// memory. Otherwise the client may pause for any time.
+/// Builds the frame. The connection is closed if its client reads nothing for `timeout` and other responses wait for
+/// memory. Otherwise the client may pause indefinitely.
 pub(crate) fn frame(
     text: Vec<u8>,
     permit: ResponsePermit,

@@ -1,6 +1,6 @@
-//! Responds with a stream of messages, at the pace of the client.
+//! Sends a server-streaming response with backpressure.
 //!
-//! No message is produced before the client has room for it: HTTP/2's flow control bounds it.
+//! Messages are produced only as HTTP/2 flow control allows.
 
 use crate::transport::chunked_body::UnsentData;
 use crate::transport::wire::{self, EncodeResponse};
@@ -20,7 +20,7 @@ const ANSWER_BUFFER_BYTES: usize = 8 * 1024;
 struct StreamingBody<S> {
     answers: S,
     rest: UnsentData,
-    /// Its final status, once known.
+    /// The final status, once known.
     end: Option<Status>,
     is_over: bool,
 }

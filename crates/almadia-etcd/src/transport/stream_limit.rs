@@ -1,7 +1,7 @@
-//! Limits the HTTP/2 streams of all connections together.
+//! Limits the total number of HTTP/2 streams across connections.
 //!
-//! Each counts from its request until its response is read. One connection may have many, as in etcd; this bound
-//! protects the memory.
+//! A stream counts until its response has been read. As in etcd, one connection may have many streams, so this limit is
+//! what bounds memory use.
 
 use crate::metrics::Bounds;
 use futures_util::FutureExt as _;
@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 /// Minimum interval between warnings about the stream limit.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
-/// Streams beyond the limit that only probes may use; more are refused.
+/// Number of additional streams over the limit that are reserved for probes. Further streams are refused.
 const PROBE_STREAMS_MAX: usize = 256;
 
-/// The streams of all connections. Cheap to clone; spawns their tasks, so it knows when they end.
+/// The global stream limit. It spawns the stream tasks in order to track their completion. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct StreamLimit(Arc<Inner>);
 

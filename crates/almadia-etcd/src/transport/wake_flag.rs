@@ -1,13 +1,13 @@
-//! Remembers which sources have woken a task, so that it polls only those.
+//! Tracks which sources have woken a task, so that it polls only those.
 //!
-//! A stream's task is polled again right after each response. Polling everything it waits for each time (a lock of the
-//! connection's, timers, channels) cost more than the response itself.
+//! A stream's task is polled again after each response. Polling all of its sources each time (a connection lock,
+//! timers, channels) would cost more than the response itself.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Wake, Waker};
 
-/// The flag of one source, or of several that are polled together. Raised at first: nothing has been polled yet.
+/// The wake flag of one source, or of a group that is polled together. It starts raised, to force the first poll.
 #[derive(Debug)]
 pub(crate) struct WakeFlag {
     shared: Arc<Shared>,
@@ -48,12 +48,12 @@ impl WakeFlag {
         self.shared.is_raised.load(Ordering::Acquire) && self.shared.is_raised.swap(false, Ordering::AcqRel)
     }
 
-    /// Marks that there is more to poll, for a task that is not going to sleep.
+    /// Raises the flag without waking the task, for use while the task is running.
     pub(crate) fn raise(&self) {
         self.shared.is_raised.store(true, Ordering::Release);
     }
 
-    /// Returns the waker for the source. Owned, so that the flag's holder can be borrowed meanwhile.
+    /// Returns the source's waker. It is owned, so that it does not borrow the struct that contains the flag.
     pub(crate) fn waker(&self) -> Waker {
         self.waker.clone()
     }

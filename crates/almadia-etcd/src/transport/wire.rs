@@ -1,4 +1,4 @@
-//! Encodes responses in gRPC's framing, into one buffer of exactly their size.
+//! Encodes responses with gRPC framing into a single, exactly sized buffer.
 //!
 //! The framing is implemented here for speed and to match etcd's errors. It is independent of the message types.
 
@@ -17,18 +17,18 @@ use tonic::codegen::http;
 /// The gRPC status, which is in the headers of an error-only response and otherwise in the trailers.
 pub(crate) const STATUS: http::HeaderName = http::HeaderName::from_static("grpc-status");
 
-/// Compression flag and length, before each message.
+/// Size of the gRPC message prefix: a compression flag and a length.
 pub(crate) const PREFIX_BYTES: usize = 5;
 
-/// Bytes of one chunk of a large response: two full frames of HTTP/2.
+/// Chunk size for large responses, equal to two full HTTP/2 frames.
 pub(super) const FRAMES_BYTES: usize = 32 * 1024;
 
-/// Longer records are not copied: they fill a frame alone.
+/// Maximum size of a record that is copied. A larger record fills a frame and is sent without copying.
 const COPIED_BYTES_MAX: usize = 16 * 1024;
 
 /// A message that encodes itself into a response's buffer.
 pub trait EncodeResponse: Send + 'static {
-    /// Bytes that [`EncodeResponse::encode`] writes.
+    /// Returns the number of bytes that [`EncodeResponse::encode`] writes.
     fn encoded_len(&self) -> usize;
 
     /// Writes the message.
@@ -54,7 +54,7 @@ pub trait EncodeResponse: Send + 'static {
 pub(crate) enum Segment {
     /// Already encoded bytes.
     Bytes(Bytes),
-    /// Encodes the next item; false at the end.
+    /// A closure that encodes the next item, and returns false when none are left.
     Each(Box<dyn FnMut(&mut EncodeBuffer) -> bool + Send>),
 }
 
@@ -99,7 +99,7 @@ impl AsRef<[u8]> for RecordBytes {
     }
 }
 
-/// A response that is a generated message.
+/// Wraps a prost-generated message as a response.
 #[derive(Debug)]
 pub struct ProstResponse<M>(pub M);
 
@@ -113,7 +113,7 @@ impl<M: Message + 'static> EncodeResponse for ProstResponse<M> {
     }
 }
 
-/// The body of a response with one small message. Of unknown length, as gRPC's responses are.
+/// A response body with one small message. As usual in gRPC, it declares no content length.
 struct UnaryBody {
     message: Option<Bytes>,
     is_over: bool,
@@ -136,7 +136,7 @@ impl http_body::Body for UnaryBody {
     }
 }
 
-/// Returns the trailers of a response without an error.
+/// Returns the trailers of a successful response.
 pub(super) fn success() -> Frame<Bytes> {
     let mut trailers = http::HeaderMap::with_capacity(1);
     trailers.insert(STATUS, const { http::HeaderValue::from_static("0") });
@@ -164,8 +164,8 @@ pub fn grpc_response(body: Body) -> http::Response<Body> {
     response
 }
 
-/// Returns whether a request is gRPC's. A web page can make a browser send anything else to a member, so only clear
-/// gRPC may reach a service.
+/// Returns whether a request is unambiguously gRPC. No other request may reach a service, because a web page could make
+/// a browser send it.
 pub(crate) fn is_grpc<T>(request: &http::Request<T>) -> bool {
     request.version() == http::Version::HTTP_2
         && request

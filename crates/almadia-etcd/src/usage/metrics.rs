@@ -1,11 +1,11 @@
 //! Writes the usage and the limits of the prefixes that have a quota.
 //!
-//! `/metrics` needs no login, so no other key name may appear in it.
+//! `/metrics` is unauthenticated, so no other key name may appear in it.
 
 use almadia_metrics::MetricsWriter;
 use almadia_store::QuotaTable;
 
-/// Writes nothing if there are no quotas.
+/// Writes the metrics of each quota, if there are any.
 #[rustfmt::skip] // One metric a line.
 pub(crate) fn write_quota_metrics(quotas: &QuotaTable, writer: &mut MetricsWriter) {
     for status in quotas.iter() {
@@ -22,7 +22,7 @@ pub(crate) fn write_quota_metrics(quotas: &QuotaTable, writer: &mut MetricsWrite
     }
 }
 
-/// A prefix as one line of printable text. Different prefixes give different texts, or Prometheus would see duplicates.
+/// Escapes a prefix as one printable line. Distinct prefixes stay distinct, to avoid duplicate Prometheus series.
 pub(crate) fn printable(prefix: &[u8]) -> String {
     let escaped = |chunk: std::str::Utf8Chunk<'_>| {
         format!(

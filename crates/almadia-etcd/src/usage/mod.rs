@@ -15,19 +15,18 @@ use sampler::Sampler;
 use std::net::SocketAddr;
 use tokio::time::Instant;
 
-/// A longer key is truncated in a sample.
+/// Maximum key length in a sample. Longer keys are truncated.
 const KEY_BYTES_MAX: usize = 256;
 
 /// A request of this many bytes is twice as likely to be sampled as an empty one.
 const BYTES_PER_WEIGHT: f64 = 1024.0;
 
-/// The recent requests of this member. Each kind has its own sampler, so that a flood of one hides none of the others.
+/// Samples of recent requests. Each request type has its own sampler, so that one type cannot crowd out the others.
 pub(crate) struct RecentRequests {
     started: Instant,
     samplers: [Sampler<Sample>; 3],
 }
 
-/// The type of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestKind {
     Write,
@@ -39,7 +38,7 @@ pub(crate) enum RequestKind {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestUsage {
     pub(crate) kind: RequestKind,
-    /// 1 for a request; 0 for a further part of its response; the number of events for a watch.
+    /// The amount to count: 1 for a request, 0 for a subsequent response chunk, or the number of events for a watch.
     pub(crate) count: u64,
     pub(crate) bytes: u64,
     pub(crate) is_rejected: bool,
@@ -80,7 +79,7 @@ impl RecentRequests {
         self.samplers[measures.kind as usize].offer(second, weight, describe);
     }
 
-    /// The length of the current window in milliseconds, and its samples with the number of requests that each stands for.
+    /// Returns the window length in milliseconds, and each sample with the number of requests that it represents.
     pub(crate) fn window(&self) -> (u64, Vec<(Sample, f64)>) {
         let elapsed = self.started.elapsed();
         let full_seconds = elapsed.as_secs().min(sampler::SECONDS - 1);
@@ -93,7 +92,7 @@ impl RecentRequests {
     }
 }
 
-/// The key that a transaction is attributed to: that of its largest put, else of its first deletion, read or compare.
+/// Returns the key to attribute a transaction to: that of its largest put, else its first delete, read or compare.
 pub(crate) fn key_of(txn: &Txn) -> Bytes {
     fn best(txn: &Txn) -> Option<(usize, &Bytes)> {
         let operations = txn.success.iter().chain(&txn.failure);

@@ -6,7 +6,7 @@ use almadia_proto::message;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longer prefixes of a key are not reported.
+/// Maximum depth of reported prefixes.
 const DEPTH_MAX: usize = 6;
 
 /// Writes, written bytes, reads, read bytes, watch events and rejected requests.
@@ -15,7 +15,7 @@ type UsageTotals = [f64; 6];
 #[derive(Default)]
 struct Table(BTreeMap<Bytes, UsageTotals>);
 
-/// Returns the `limit` busiest prefixes, keys and clients by each measure.
+/// Returns the `limit` busiest prefixes, keys and clients by each metric.
 pub(crate) fn report(samples: &[(Sample, f64)], limit: usize) -> pb::TopResponse {
     let [mut total, mut prefixes, mut keys, mut clients] = <[Table; 4]>::default();
     for (sample, scale) in samples {
@@ -44,7 +44,7 @@ fn sums_of(Sample { measures, .. }: &Sample) -> [u64; 6] {
     }
 }
 
-/// The lengths of a key's prefixes that end with a slash. A key without any has the name before its number, as in `job-17`.
+/// Returns the lengths of a key's slash-terminated prefixes, or else of its leading name, such as `job-` in `job-17`.
 fn prefix_lens(key: &[u8]) -> impl Iterator<Item = usize> {
     let slashes = (1..key.len()).filter(|at| key[*at] == b'/').map(|at| at + 1);
     let is_flat = slashes.clone().next().is_none();
@@ -52,7 +52,7 @@ fn prefix_lens(key: &[u8]) -> impl Iterator<Item = usize> {
     slashes.take(DEPTH_MAX).chain(name.filter(|_| is_flat))
 }
 
-/// The user on its host, and the connection. A flood from many connections shows only in the first.
+/// Returns the labels `user@host` and `user@host:port`. Only the first reveals load spread over many connections.
 fn client_names(Sample { user, address, .. }: &Sample) -> Vec<String> {
     let at = if user.is_empty() { "" } else { "@" };
     let Some(address) = address else {
@@ -69,7 +69,7 @@ impl Table {
         sums.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
     }
 
-    /// Returns the rows that are among the first `limit` by any measure, in the order of their names.
+    /// Returns the rows that rank in the top `limit` by any metric, sorted by name.
     fn busiest(&self, limit: usize) -> Vec<pb::Activity> {
         let (mut rows, mut chosen) = (Vec::from_iter(&self.0), BTreeSet::new());
         for measure in 0..UsageTotals::default().len() {

@@ -1,21 +1,21 @@
 //! Keeps a weighted random sample of the last few seconds, in fixed memory.
 //!
-//! This is priority sampling (Duffield, Lund and Thorup, <https://doi.org/10.1145/1314690.1314696>). An item's priority is
-//! its weight divided by a random fraction, and each second keeps the highest priorities. Any sum over the sample is an
-//! unbiased estimate, so keys can be grouped when a report is requested, however many distinct ones there are.
+//! This is priority sampling (Duffield, Lund and Thorup, <https://doi.org/10.1145/1314690.1314696>). An item's priority
+//! is its weight divided by a random fraction, and each second keeps the highest priorities. Any sum over the sample is
+//! an unbiased estimate, so keys can be grouped when a report is requested, however many distinct ones there are.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// The seconds in the window, including the current one.
+/// Window length in seconds, including the current second.
 pub(super) const SECONDS: u64 = 4;
 
-/// Items that are kept for each second. Up to this rate the counts are exact; above it they are estimates.
+/// Maximum number of items kept per second. Up to this rate the counts are exact; above it they are estimates.
 pub(super) const ITEMS_MAX: usize = 512;
 
-/// The part of its threshold that a full second passes on to the next.
+/// Fraction of a full bucket's threshold that the next second's bucket inherits.
 const INHERITED_SHARE: f64 = 0.75;
 
 /// A sliding window of samples.
@@ -28,9 +28,9 @@ pub(super) struct Sampler<T> {
 
 struct SampleBucket<T> {
     number: u64,
-    /// Items with their weights, by priority. Positive floats have the order of their bits.
+    /// Items and their weights, keyed by the bits of their priority, which sort like the positive float itself.
     items: BTreeMap<u64, (T, f64)>,
-    /// Exactly the items with a higher priority are kept.
+    /// Priority threshold. An item is kept if and only if its priority is higher.
     threshold: u64,
 }
 
@@ -53,8 +53,8 @@ impl<T> SampleBucket<T> {
         }
     }
 
-    /// Returns the next second. After a full one it starts near its threshold; otherwise it would take several times as
-    /// many items as it keeps. The estimates stay unbiased, because the threshold does not depend on the new items.
+    /// Returns the next second's bucket. If this bucket is full, the next inherits most of its threshold, to avoid
+    /// inserting many items only to evict them. The threshold is independent of new items, so estimates stay unbiased.
     fn successor(&self, number: u64) -> Self {
         let is_busy = self.number + 1 == number && self.items.len() == ITEMS_MAX;
         let share = if is_busy { INHERITED_SHARE } else { 0.0 };
@@ -93,7 +93,7 @@ impl<T: Clone> Sampler<T> {
         self.newest.store(second, Ordering::Release);
     }
 
-    /// Returns the items of the window that ends with `second`, each with the number of items that it stands for.
+    /// Returns the items of the window that ends with `second`, each with the number of items that it represents.
     pub(super) fn window(&self, second: u64) -> Vec<(T, f64)> {
         let seconds = self.seconds.lock().unwrap_or_else(PoisonError::into_inner);
         let recent = seconds.iter().filter(|kept| kept.number + SECONDS > second);
@@ -105,9 +105,9 @@ impl<T: Clone> Sampler<T> {
     }
 }
 
-/// Returns a number above 0 and at most 1, from SplitMix64. Nothing depends on it being unpredictable.
+/// Returns a pseudorandom number in (0, 1] from SplitMix64. It does not need to be unpredictable.
 fn random_fraction() -> f64 {
-    /// Each thread starts at a different point of the sequence: equal priorities would replace each other.
+    /// Gives each thread a different seed, because items with equal priorities would overwrite each other.
     static THREADS: AtomicU64 = AtomicU64::new(0);
     thread_local! {
         static STATE: Cell<u64> = Cell::new(THREADS.fetch_add(1, Ordering::Relaxed));

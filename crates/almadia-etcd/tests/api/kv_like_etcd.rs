@@ -1,11 +1,11 @@
 //! Compares the KV service with a real etcd under the same random requests.
 //!
-//! Every answer must be the same message, except for ids and terms. Runs when the environment variable `ALMADIA_ETCD_BIN` names an etcd
-//! program; `ALMADIA_ETCD_STEPS` sets the number of requests and `ALMADIA_ETCD_SEED` the seed.
+//! Responses must be identical, except for IDs and terms. Runs when the environment variable `ALMADIA_ETCD_BIN` names
+//! an etcd binary; `ALMADIA_ETCD_STEPS` sets the number of requests and `ALMADIA_ETCD_SEED` the seed.
 //!
-//! Two kinds of requests are left out: those that break etcd itself (a transaction that deletes from a key on and puts such a key with
-//! `ignore_value` or `ignore_lease`), and one that it answers only once. That is the first compaction to revision 0 of a store that was
-//! never compacted: etcd accepts it without effect, Almadia rejects it like all later ones.
+//! Two kinds of requests are excluded. The first crashes etcd: a transaction with an open-ended delete and a put of a
+//! deleted key with `ignore_value` or `ignore_lease`. The second is the first compaction of a store to revision 0,
+//! which etcd accepts as a no-op and Almadia rejects like all later ones.
 
 use crate::random::{NormalizedResponse, Request};
 use crate::reference_etcd::{Etcd, KnownDifference, does, etcd_or_skip, number_from_environment};

@@ -1,6 +1,6 @@
-//! Tests every service over real sockets and a store without a cluster.
+//! Tests every service over real sockets and a standalone store.
 //!
-//! Some tests compare with a real etcd if there is one. All are in one test program, since each program would link the edge again.
+//! Some tests compare against a real etcd if available. All share one test binary, so the crate is linked only once.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod auth;

@@ -96,7 +96,7 @@ async fn alarms_are_raised_listed_and_cleared() {
     assert_eq!(server.alarms(get()).await, [(9, 2)]);
 }
 
-/// A member that is out of space raises its own alarm again at the next check. A client that disarms it still gets it in the answer.
+/// A member that is out of space re-raises its local alarm at the next check, but the disarm response still lists it.
 #[tokio::test]
 async fn disarm_returns_member_local_alarm() {
     let mut server = TestServer::new().await;
@@ -415,7 +415,7 @@ impl TestServer {
     }
 }
 
-/// A client would take revision 1 for that of the cluster.
+/// A client would mistake revision 1 for the cluster's revision.
 #[tokio::test]
 async fn new_member_has_no_status_until_it_has_data() {
     let mut server = TestServer::new().await;

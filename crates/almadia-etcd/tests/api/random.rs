@@ -1,4 +1,4 @@
-//! Generates random KV requests over few keys, so that they conflict; all from one seed.
+//! Generates seeded random KV requests over a small key set, so that they conflict.
 
 use almadia_etcd::proto::etcdserverpb::{self as pb, kv_client::KvClient};
 use almadia_test_support::TestRng;
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tonic::Code;
 use tonic::transport::Channel;
 
-/// At most eleven keys: etcd's order among equals is only defined up to twelve.
+/// Limited to eleven keys, because etcd's sort is stable only for up to twelve elements.
 const KEYS: [&[u8]; 11] = [
     b"a",
     b"ab",
@@ -43,11 +43,11 @@ pub enum NormalizedResponse {
     Refused(Code, String),
 }
 
-/// Generates requests; knows which fields must not be combined.
+/// Generates requests while avoiding unsupported combinations of fields.
 struct RequestGenerator<'a> {
     random: &'a mut TestRng,
     revision: i64,
-    /// Puts may keep the value or the lease. Not together with deletes up to the end of the key space: that breaks etcd.
+    /// Whether puts may set `ignore_value` or `ignore_lease`. Combined with open-ended deletes, these crash etcd.
     may_keep: bool,
 }
 
@@ -290,7 +290,7 @@ impl RequestGenerator<'_> {
     }
 }
 
-/// Sends a request and returns the response without ids and terms.
+/// Sends a request and returns the response without IDs and terms.
 pub async fn send(client: &mut KvClient<Channel>, request: Request) -> NormalizedResponse {
     let answer = match request {
         Request::Range(request) => client

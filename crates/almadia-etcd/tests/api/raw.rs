@@ -1,4 +1,4 @@
-//! Calls any method with any bytes.
+//! Calls gRPC methods with raw message bytes.
 
 use bytes::Bytes;
 use tonic::client::Grpc;
@@ -7,7 +7,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-/// Messages as plain bytes.
+/// A codec that passes messages through as raw bytes.
 #[derive(Clone, Copy, Default)]
 pub struct Raw;
 
@@ -54,7 +54,7 @@ impl Decoder for Raw {
     }
 }
 
-/// Calls any method with any bytes.
+/// Calls the method at `path` with a raw message.
 pub async fn call(channel: &Channel, path: &str, message: Bytes) -> Result<Bytes, Status> {
     let mut client = Grpc::new(channel.clone());
     client
@@ -68,7 +68,7 @@ pub async fn call(channel: &Channel, path: &str, message: Bytes) -> Result<Bytes
         .map(Response::into_inner)
 }
 
-/// Code and text of a call that must fail.
+/// Returns the code and message of a call that must have failed.
 pub fn refusal(answer: Result<Bytes, Status>) -> (Code, String) {
     let status = answer.expect_err("this must fail");
     (status.code(), status.message().to_owned())

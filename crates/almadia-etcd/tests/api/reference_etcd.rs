@@ -1,6 +1,6 @@
 //! Starts a real etcd to compare with, if `ALMADIA_ETCD_BIN` names one.
 //!
-//! It may be 3.7.1, which Almadia follows, or 3.5.30.
+//! Supported releases are 3.7.1, which Almadia emulates, and 3.5.30.
 
 use crate::server::kv_client;
 use almadia_etcd::proto::etcdserverpb::{self as pb, kv_client::KvClient};
@@ -9,18 +9,18 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tonic::transport::Channel;
 
-/// Differences of etcd 3.5.30 from 3.7.1. When a test compares with the older one, it leaves them out or corrects them.
+/// A behaviour in which etcd 3.5.30 differs from 3.7.1. Tests against 3.5.30 skip it or compensate for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KnownDifference {
-    /// An unknown sort order sorts nothing, and an unknown sort target ends the process. 3.7.1 rejects both.
+    /// An unknown sort order is ignored, and an unknown sort target crashes the process. 3.7.1 rejects both.
     UnknownOrders,
-    /// A transaction checks all its puts before all its ranges, and for a put the key before the lease, so that another error comes first.
-    /// 3.7.1 checks one operation after the other.
+    /// A transaction validates all puts before all ranges, and a put's key before its lease, so it may return a
+    /// different error. 3.7.1 validates operations in order.
     PutsFirst,
-    /// Its own version decides about the target of a downgrade, the response to HashKV has no revision, and an unknown
-    /// sort order is accepted.
+    /// The valid downgrade target depends on the release, the HashKV response has no revision, and an unknown sort
+    /// order is accepted.
     Maintenance,
-    /// The role root shows the permissions that were granted to it; in 3.7.1 it shows that it may do everything.
+    /// The root role lists only explicitly granted permissions. In 3.7.1 it reports full access.
     RootRole,
 }
 
@@ -31,7 +31,7 @@ pub fn does(program: &str, _: KnownDifference) -> bool {
     String::from_utf8_lossy(&said.stdout).contains("etcd Version: 3.5.")
 }
 
-/// A real etcd with its data in a directory that is removed with it.
+/// An etcd process with a temporary data directory.
 pub struct Etcd {
     process: Child,
     /// The URL for clients.
@@ -110,7 +110,7 @@ impl Etcd {
     }
 }
 
-/// etcd cannot choose a port itself. This one is below the ephemeral range, so no other test gets it before etcd binds it.
+/// Picks a port, which etcd cannot do itself. It is below the ephemeral range, so no other test takes it first.
 fn free_port() -> u16 {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let next =
@@ -122,7 +122,7 @@ fn free_port() -> u16 {
         .expect("loopback has a free port")
 }
 
-/// Returns the etcd to compare with; without one, reports the skip where the test harness does not capture it.
+/// Returns the path of the etcd binary. If there is none, prints a skip notice that bypasses output capture.
 pub fn etcd_or_skip(test: &str) -> Option<String> {
     let program = std::env::var("ALMADIA_ETCD_BIN").ok();
     if program.is_none() {

@@ -79,7 +79,7 @@ pub async fn connect(url: &str) -> Channel {
     endpoint.connect().await.expect("the server takes connections")
 }
 
-/// Returns a client that takes and sends messages of up to 64 MiB.
+/// Returns a client that sends and receives messages of up to 64 MiB.
 pub fn kv_client(channel: Channel) -> KvClient<Channel> {
     KvClient::new(channel)
         .max_decoding_message_size(64 << 20)

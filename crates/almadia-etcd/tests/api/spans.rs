@@ -106,7 +106,7 @@ async fn put_has_call_operation_and_stage_spans() {
 }
 
 #[tokio::test]
-async fn operations_have_names_and_attributes_of_etcd() {
+async fn operation_span_names_and_attributes_match_etcd() {
     let (server, mut submitted) = traced_scene().await;
     for (path, request, expected_names, expected_attributes) in [
         (
@@ -191,7 +191,7 @@ async fn only_server_errors_mark_span_as_failed() {
     assert_status(&spans[0], "UNAVAILABLE", Some(status.message()));
 }
 
-/// The requests that a client gives up on are the ones that an operator looks for.
+/// Cancelled requests are the ones that operators most need to investigate.
 #[tokio::test]
 async fn cancelled_request_has_spans() {
     let (mut server, mut submitted) = traced_scene().await;

@@ -1,4 +1,4 @@
-//! Tests the identity file: its bytes, its errors, and power losses.
+//! Tests the identity file's format, error handling and crash safety.
 
 use super::*;
 use almadia_disk::{Loss, MemDisk};
@@ -160,8 +160,7 @@ fn save_is_atomic_across_power_loss() {
     );
 }
 
-/// A power loss at any moment while a directory is emptied leaves the member with all its data, or an empty directory; never an identity
-/// without its log.
+/// A power loss during a wipe leaves either all data or an empty directory, never an identity without its log.
 #[test]
 fn retire_is_atomic_across_power_loss() {
     let disk = MemDisk::new();

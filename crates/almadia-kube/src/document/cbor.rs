@@ -1,4 +1,4 @@
-//! Splits and joins one level of CBOR, in the dialect of Kubernetes.
+//! Parses and serializes one nesting level of Kubernetes-style CBOR.
 //!
 //! Kubernetes encodes text as byte strings, and marks binary data with a tag: <https://kep.k8s.io/4222>.
 
@@ -82,7 +82,7 @@ pub(super) fn encode(value: &Value) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Takes the next value. minicbor skips a value without recursion.
+/// Consumes the next value and returns its raw bytes. minicbor skips a value without recursion.
 fn take<'a>(decoder: &mut Decoder<'a>) -> Result<&'a [u8]> {
     let start = decoder.position();
     decoder.skip().map_err(invalid)?;
@@ -112,7 +112,7 @@ fn scalar(decoder: &mut Decoder<'_>, is_binary: bool) -> std::result::Result<Val
     })
 }
 
-/// A finite IEEE 754 number of 16 bits.
+/// Decodes an IEEE 754 half-precision float. Returns `None` unless it is finite.
 fn half_float(bytes: &[u8]) -> Option<f64> {
     let bits = u16::from_be_bytes(*bytes.first_chunk()?);
     let magnitude = match ((bits >> 10) & 31, f64::from(bits & 1023)) {
@@ -123,7 +123,7 @@ fn half_float(bytes: &[u8]) -> Option<f64> {
     Some(if bits >> 15 == 0 { magnitude } else { -magnitude })
 }
 
-/// Drops the cause, which may quote the content.
+/// Returns a generic decode error. The cause is discarded because it may quote the object's content.
 fn invalid<Cause>(_: Cause) -> DecodeError {
     damaged("it is not valid CBOR")
 }

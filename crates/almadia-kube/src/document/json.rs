@@ -1,4 +1,4 @@
-//! Splits and joins one level of JSON.
+//! Parses and serializes one nesting level of JSON.
 
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Value};
@@ -46,7 +46,7 @@ fn scalar(bytes: &[u8]) -> Option<Value> {
     }
 }
 
-/// Takes a separator and the value after it. serde_json skips a value without recursion.
+/// Consumes a separator and the value after it. serde_json skips a value without recursion.
 fn take_after<'a>(separator: &str, rest: &mut &'a [u8]) -> Result<&'a [u8]> {
     *rest = rest
         .trim_ascii_start()

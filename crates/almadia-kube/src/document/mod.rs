@@ -1,6 +1,6 @@
-//! Decodes and edits JSON and CBOR, one level at a time.
+//! Decodes and edits JSON and CBOR, one nesting level at a time.
 //!
-//! A level is split into the encoded bytes of its entries, so an edit never encodes an untouched entry again.
+//! A level is split into the encoded bytes of its entries, so an edit never re-encodes unchanged entries.
 
 mod cbor;
 mod json;
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::encoding::{DecodeError, Result, deeper};
 
-/// An encoding that needs no schema.
+/// A self-describing encoding: JSON or CBOR.
 #[derive(Clone, Copy)]
 pub(crate) enum Syntax {
     Json,
@@ -25,7 +25,7 @@ pub(crate) struct Entry<'a> {
     pub value: &'a [u8],
 }
 
-/// The outermost level of a value.
+/// A value with only its outermost level parsed.
 enum Level<'a> {
     Scalar(Value),
     Container { is_map: bool, entries: Vec<Entry<'a>> },
@@ -47,7 +47,7 @@ impl Syntax {
         })
     }
 
-    /// The entries of a map.
+    /// Returns the entries of a map.
     pub(crate) fn entries(self, bytes: &[u8]) -> Result<Vec<Entry<'_>>> {
         match self.split(bytes)? {
             Level::Container {
@@ -104,7 +104,7 @@ impl Syntax {
         }
     }
 
-    /// The next entry of a container that has `count` entries so far.
+    /// Builds the next entry of a container that has `count` entries so far.
     fn entry<'a>(self, count: usize, key: Option<&'a [u8]>, value: &'a [u8]) -> Result<Entry<'a>> {
         let name = match (self, key) {
             (_, None) => count.to_string(),

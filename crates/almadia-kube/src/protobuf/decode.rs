@@ -70,7 +70,7 @@ fn field_value(field: &Field, payloads: &[Payload<'_>], depth: usize) -> Result<
     }
 }
 
-/// Decodes a scalar or a message. Some messages have a JSON form of their own.
+/// Decodes a scalar or a message. Some messages have a custom JSON representation.
 fn content(name: &str, payload: Option<Payload<'_>>, depth: usize) -> Result<Value> {
     let parts = || wire::pick(wire::bytes(payload)?, [1, 2, 3]);
     Ok(match name {
@@ -115,7 +115,7 @@ fn embedded(bytes: &[u8], depth: usize) -> Result<Value> {
     }
 }
 
-/// Without a schema, a string cannot be told from a message, so both are shown as text with escapes.
+/// Decodes an unknown field. Strings and messages are indistinguishable without a schema, so both become escaped text.
 fn unknown(payload: Payload<'_>) -> Value {
     match payload {
         Payload::Integer(integer) => integer.cast_signed().into(),

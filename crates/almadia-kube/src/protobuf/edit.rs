@@ -32,7 +32,7 @@ pub(super) fn message(name: &str, bytes: &[u8], path: &[&str], new: Option<&Valu
     replace_field(bytes, field.number, &records.concat())
 }
 
-/// Replaces all records of a field. A new field goes where the API server would put it: in the order of numbers.
+/// Replaces all records of a field. A new field is inserted in field number order, as the API server does.
 pub(super) fn replace_field(bytes: &[u8], number: u32, new: &[u8]) -> Result<Vec<u8>> {
     let records = wire::records(bytes).collect::<Result<Vec<_>>>()?;
     let own = records.iter().position(|record| record.number == number);
@@ -43,7 +43,7 @@ pub(super) fn replace_field(bytes: &[u8], number: u32, new: &[u8]) -> Result<Vec
     Ok(parts.concat())
 }
 
-/// The field in which the path begins, and the path inside that field.
+/// Resolves the start of `path` to a field, and returns the field and the remaining path.
 fn find_field<'a>(message: &str, path: &'a [&'a str]) -> Option<(&'static Field, &'a [&'a str])> {
     let (step, rest) = path.split_first()?;
     schema::fields(message)
@@ -54,7 +54,7 @@ fn find_field<'a>(message: &str, path: &'a [&'a str]) -> Option<(&'static Field,
         })
 }
 
-/// The records of a map after an edit of one entry.
+/// Edits one entry of a map field, and returns the map's encoded records.
 fn map(
     field: &Field,
     stored: &[Record<'_>],
@@ -80,7 +80,7 @@ fn map(
     Ok(records)
 }
 
-/// The record that replaces `old`; empty if there is none.
+/// Returns the encoded record that replaces `old`, or no bytes if there is none.
 fn content(
     number: u32,
     name: &str,

@@ -1,4 +1,4 @@
-//! Opens the envelope of a protobuf value: `runtime.Unknown` in <https://github.com/kubernetes/apimachinery>.
+//! Decodes the envelope of a protobuf value: `runtime.Unknown` in <https://github.com/kubernetes/apimachinery>.
 
 mod decode;
 mod edit;
@@ -10,7 +10,7 @@ use crate::schema::{self, OBJECT_META};
 use crate::wire::{self, Payload};
 
 pub(crate) const MAGIC: &[u8] = b"k8s\0";
-/// Precedes the number in the name of a field that the schema lacks.
+/// Name prefix for a field that is not in the schema. The field number follows it.
 pub(crate) const UNKNOWN_FIELD: &str = "unknown field ";
 
 const TYPE_FIELD: u32 = 1;
@@ -75,7 +75,7 @@ impl<'a> Envelope<'a> {
         Ok([MAGIC, &edit::replace_field(self.encoded, OBJECT_FIELD, &record)?].concat())
     }
 
-    /// The API version and the kind.
+    /// Returns the API version and the kind.
     pub(crate) fn type_names(&self) -> Result<(String, String)> {
         let [api_version, kind] = wire::pick(self.type_meta, [1, 2])?.map(wire::string);
         Ok((api_version?, kind?))

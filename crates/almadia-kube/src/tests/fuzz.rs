@@ -29,7 +29,7 @@ fn documents() -> impl Strategy<Value = Value> {
     })
 }
 
-/// A message that follows the schema, so that mutations reach the nested types.
+/// Generates a message that conforms to the schema, so that mutations reach the nested types.
 fn message(name: &str, choices: &mut impl Iterator<Item = u8>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for one in schema::fields(name) {

@@ -1,4 +1,4 @@
-//! Checks that one object is read and edited alike in all three encodings.
+//! Checks that one object is read and edited identically in all three encodings.
 
 mod fuzz;
 
@@ -64,7 +64,7 @@ fn pod() -> Value {
     })
 }
 
-/// The protobuf form also has zero values, which the API server stores for fields that are not set.
+/// Returns a Pod in each encoding. The protobuf form has the zero values that the API server stores for unset fields.
 fn stored_pods() -> [Vec<u8>; 3] {
     let owner = |uid: &[u8]| field(13, &[&field(4, &[uid]), &integer(6, 1)]);
     let metadata = [

@@ -23,24 +23,24 @@ const LEADERLESS_MIN: Duration = Duration::from_secs(2);
 /// Maximum time that a request waits for the auth state. Clients commonly time out after 5 s.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The longest wait for the leader's [`AuthVersion`]. A leader of an earlier release never sends it.
+/// Maximum time to wait for the leader's [`AuthVersion`]. A leader of an earlier release never sends it.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A read barrier usually ends within this time, and saves the request to the leader.
+/// Time to wait for a read barrier before querying the leader. The barrier usually completes first.
 const BARRIER_HEAD_START: Duration = Duration::from_millis(50);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The reasons, other than having caught up, for which a member trusts its users and roles.
+/// Tracks whether a member that has not caught up may trust its local users and roles.
 #[derive(Debug, Default)]
 pub(crate) struct AuthState {
-    /// Never reset: from then on the member lags like any follower.
+    /// Whether the auth state has matched the leader's. Never reset, because any later lag is ordinary follower lag.
     matched_leader: AtomicBool,
     is_isolated_with_data: AtomicBool,
 }
 
 impl Member {
-    /// Whether views that are loaded after this call may authorize requests.
+    /// Returns whether views that are loaded after this call may authorize requests.
     pub fn knows_auth_state(&self) -> bool {
         let state = &self.inner.auth_state;
         state.matched_leader.load(Ordering::Acquire)
@@ -91,7 +91,7 @@ impl Member {
         }
     }
 
-    /// Whether this member permits no more than the leader; `None` if the leader does not respond.
+    /// Returns whether the local auth state is no more permissive than the leader's, or `None` if there is no response.
     async fn matches_leader(&self) -> Option<bool> {
         let response = self.ask_leader(LeaderRequestKind::AuthVersion(true).into());
         match timeout(LEADER_TIMEOUT, response).await.ok()?.ok()?.kind? {
@@ -102,8 +102,8 @@ impl Member {
         }
     }
 
-    /// Whether a newer state is available, either from another member that is the leader or from locally committed
-    /// entries.
+    /// Returns whether a newer state is available, either from another member that is the leader or from locally
+    /// committed entries.
     fn can_catch_up(&self) -> bool {
         let leads = self.standing().borrow().leading;
         self.has_leader() && (!leads || self.view().applied().0 < self.committed())
@@ -143,8 +143,8 @@ pub(crate) async fn track(member: Member) {
     }
 }
 
-/// A member is listed from `member add` on, or from a bootstrap that it missed. Authentication may be enabled between
-/// that entry and the member's first start.
+/// Returns whether the member has ever started. Being listed, after `member add` or a bootstrap that it missed, is not
+/// enough, because authentication may be enabled between that entry and the member's first start.
 fn has_started(member: &ClusterMember) -> bool {
     let info = &member.info;
     info.instance != 0 || !info.client_urls.is_empty() || member.votes && !info.voter_to_be

@@ -1,4 +1,4 @@
-//! Checks access on the leader, whose state is current when a follower's is not.
+//! Checks access on the leader, because a follower's auth state may be stale.
 
 use almadia_command::{Actor, Author, Cause};
 use almadia_consensus::Consensus;
@@ -15,7 +15,7 @@ const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Identifies a state of users and roles. The auth revision alone does not, because enabling keeps it.
+/// Identifies an auth state. The auth revision alone is insufficient, because enabling auth does not change it.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct AuthVersion {
     #[prost(uint64, tag = "1")]
@@ -33,7 +33,7 @@ impl AuthVersion {
     }
 }
 
-/// A view with every entry that was committed before the call; `None` unless this member leads.
+/// Returns a view that includes every entry committed before the call, or `None` if this member is not the leader.
 pub(crate) async fn confirmed_view(consensus: &Consensus) -> Option<Arc<View>> {
     let index = consensus.read_index().await.ok()?;
     let applied = async {
@@ -45,8 +45,8 @@ pub(crate) async fn confirmed_view(consensus: &Consensus) -> Option<Arc<View>> {
     Some(consensus.view())
 }
 
-/// Whether the encoded `author` of a forwarded request has the role `root`. The forwarding member has verified the
-/// user's token or certificate; if it took authentication for disabled, the author has no user.
+/// Returns whether the encoded `author` of a forwarded request has the role `root`. The forwarding member has verified
+/// the user's token or certificate; if it considered authentication disabled, the author has no user.
 pub(crate) fn is_administrator(view: &View, author: &Bytes) -> bool {
     let Ok(author) = Author::decode(author.clone()) else {
         return false;

@@ -1,4 +1,4 @@
-//! Authorizes client requests, and hands out a view only together with that decision.
+//! Authorizes client requests, and provides store views only to authorized callers.
 //!
 //! [`authorize`] waits until the member knows the cluster's authentication state, and then checks the caller against
 //! the view that it returns. Commands are not checked here: the store does that when it applies them.
@@ -27,11 +27,11 @@ pub enum Freshness {
     CurrentAuth,
     /// The view is at least as new as any that the member served before its restart.
     Serializable,
-    /// The view has everything that was acknowledged before the request.
+    /// The view includes every write acknowledged before the request.
     Linearizable,
 }
 
-/// A member as [`authorize`] sees it.
+/// The member operations that [`authorize`] depends on.
 pub trait ViewSource: Sync {
     /// See [`Member::view`].
     fn view(&self) -> Arc<View>;
@@ -52,13 +52,13 @@ pub trait Credentials: Sync {
     /// The error that the client receives.
     type Error: From<Refusal> + From<ReadError> + Send;
 
-    /// The caller's user in `view`; `None` for an anonymous caller, and while authentication is disabled.
+    /// Returns the caller's user in `view`; `None` for an anonymous caller, and while authentication is disabled.
     ///
     /// # Errors
     /// The credentials are invalid in `view`.
     fn actor(&self, view: &View) -> Result<Option<Actor>, Self::Error>;
 
-    /// Whether credentials that failed with `error` may be valid in a newer view.
+    /// Returns whether credentials that failed with `error` may be valid in a newer view.
     fn may_be_newer(_error: &Self::Error) -> bool {
         false
     }
@@ -88,7 +88,7 @@ pub struct AuthorizedView {
 /// Returns a view of this freshness in which the caller meets `requirement`.
 ///
 /// # Errors
-/// The member has no such view in time, the credentials are invalid, or the caller lacks the permission.
+/// The wait for the view times out, the credentials are invalid, or the caller lacks the permission.
 pub async fn authorize<C: Credentials>(
     source: &impl ViewSource,
     credentials: &C,
@@ -121,7 +121,7 @@ pub fn authorize_if_open(source: &impl ViewSource) -> Option<AuthorizedView> {
 }
 
 impl Permit {
-    /// The caller's user when the request was authorized; `None` if authentication was disabled.
+    /// Returns the caller's user when the request was authorized; `None` if authentication was disabled.
     pub fn actor(&self) -> Option<&Actor> {
         self.actor.as_ref()
     }
@@ -157,7 +157,7 @@ impl Permit {
 }
 
 impl AuthorizedView {
-    /// The proof of the authorization.
+    /// Returns the proof of the authorization.
     pub fn permit(&self) -> &Permit {
         &self.permit
     }
@@ -176,7 +176,7 @@ impl Deref for AuthorizedView {
     }
 }
 
-/// The rare waits are boxed, so that the future of every read does not contain them.
+/// Waits until the view meets `freshness`. Rarely used futures are boxed to keep the future of every read small.
 async fn wait_until_fresh(source: &impl ViewSource, freshness: Freshness) -> Result<(), ReadError> {
     match freshness {
         Freshness::Linearizable => return source.read_barrier().await,

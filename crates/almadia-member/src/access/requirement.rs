@@ -1,4 +1,4 @@
-//! Defines what a request can require of its caller.
+//! Defines the permissions that a request can require.
 
 use almadia_command::{Actor, Txn};
 use almadia_store::{Refusal, RequiredPermission, View};
@@ -11,11 +11,11 @@ pub enum Requirement<'a> {
     Need(RequiredPermission<'a>),
     /// The permissions for all compares and operations of a transaction.
     Txn(&'a Txn),
-    /// Reading every key that is attached to any lease.
+    /// Read permission for every key that is attached to a lease.
     ReadAllLeases,
-    /// Being the user with this name, or having the role `root`.
+    /// The caller must be the named user or have the `root` role.
     UserOrRoot(&'a str),
-    /// Having the role with this name, or the role `root`.
+    /// The caller must have the named role or the `root` role.
     RoleOrRoot(&'a str),
 }
 

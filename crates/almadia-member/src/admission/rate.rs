@@ -1,4 +1,4 @@
-//! Limits the rate of writes to prefixes with token buckets. It reads no clock.
+//! Rate-limits writes per prefix with token buckets, using timestamps from the caller.
 
 use almadia_command::Priority;
 use almadia_pacing::TokenBucket;
@@ -14,7 +14,7 @@ const BURST: Duration = Duration::from_secs(1);
 /// it.
 const BUCKETS_MAX: usize = 16 * 1024;
 
-/// The writes of one command to one prefix that has a rate.
+/// The number of writes that a command makes to one rate-limited prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RateCharge<'a> {
     pub(super) prefix: &'a Bytes,
@@ -37,9 +37,9 @@ struct Bucket {
 }
 
 impl RateLimiter {
-    /// Charges all prefixes if each has a token for one write, and otherwise none. A large transaction leaves a debt.
+    /// Charges all prefixes if each has at least one token, and otherwise none. A large transaction may overdraw.
     ///
-    /// High-priority writes compete only with each other. The others pay their debt, so the rate holds for all together.
+    /// High-priority writes compete only with each other, but also drain the shared bucket to enforce the total rate.
     pub(super) fn take(&mut self, charges: &[RateCharge<'_>], priority: Priority, now: Instant) -> bool {
         let has_token = |charge: &RateCharge<'_>| {
             let bucket = self.bucket(charge, now);
@@ -66,7 +66,7 @@ impl RateLimiter {
         true
     }
 
-    /// A changed rate starts with a full bucket.
+    /// Returns the prefix's bucket, or a full one if its rate has changed.
     fn bucket(&self, charge: &RateCharge<'_>, now: Instant) -> Bucket {
         let bucket = self.buckets.get(charge.prefix);
         let bucket = bucket.filter(|bucket| bucket.writes_per_second == charge.writes_per_second);

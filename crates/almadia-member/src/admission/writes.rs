@@ -1,17 +1,17 @@
-//! Finds the priority, the rates and the growth of a command from its keys.
+//! Derives a command's priority, rate limit charges and storage growth from its keys.
 //!
-//! Which branch of a transaction runs is only known at apply, so both branches count.
+//! Both branches of a transaction are counted, because the branch is chosen only at apply time.
 
 use super::rate::RateCharge;
 use almadia_command::{Kind, Operation, OperationKind, Priority, Put, Txn};
 use almadia_store::{QuotaTable, View};
 use bytes::Bytes;
 
-/// A small record may grow by this much and still count as an overwrite: timestamps and holders change their length.
+/// Maximum growth of a small record that still counts as an overwrite, as timestamps and holder names vary in length.
 const GROWTH_BYTES_MAX: u64 = 512;
 const SMALL_RECORD_BYTES_MAX: u64 = 8 * 1024;
 
-/// A part of a command that matters for its admission.
+/// An operation within a command that is relevant to admission.
 #[derive(Clone, Copy)]
 enum Step<'a> {
     Put(&'a Put),
@@ -31,8 +31,8 @@ impl<'a> Step<'a> {
     }
 }
 
-/// The lowest priority among the keys that a command may write, so that one high-priority key cannot carry others along.
-/// A command with a range, or without keys, never has high priority.
+/// Returns the lowest priority among the keys that a command may write, so that one high-priority key cannot elevate
+/// the others. A command with a range, or without keys, never has high priority.
 pub(super) fn priority(kind: &Kind, quotas: &QuotaTable) -> Priority {
     let mut lowest = None;
     visit(kind, &mut |step| {
@@ -46,7 +46,7 @@ pub(super) fn priority(kind: &Kind, quotas: &QuotaTable) -> Priority {
     lowest.unwrap_or(Priority::Normal)
 }
 
-/// The prefix that gives a command low priority, if any does.
+/// Returns the prefix that gives a command low priority, if any does.
 pub(super) fn low_priority_prefix(kind: &Kind, quotas: &QuotaTable) -> Option<Bytes> {
     let mut prefix = None;
     visit(kind, &mut |step| {
@@ -87,7 +87,7 @@ pub(super) fn rate_charges<'a>(kind: &Kind, quotas: &'a QuotaTable) -> Vec<RateC
     charges
 }
 
-/// Whether a command may create a key or enlarge a value.
+/// Returns whether a command may create a key or enlarge a value.
 pub(super) fn grows(kind: &Kind, view: &View) -> bool {
     let mut grows = false;
     visit(kind, &mut |step| {
@@ -102,7 +102,7 @@ pub(super) fn grows(kind: &Kind, view: &View) -> bool {
     grows
 }
 
-/// The writes to `prefix` in the branch that has more of them.
+/// Returns the number of writes to `prefix`, taking the maximum over both branches.
 fn writes_of(txn: &Txn, prefix: &[u8]) -> u64 {
     let count = |operation: &Operation| match &operation.kind {
         Some(OperationKind::Put(put)) => u64::from(put.key.starts_with(prefix)),

@@ -34,7 +34,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Returns the new state after granting an id to a data directory; `None` when another directory has the id.
+    /// Returns the state after granting an ID to a data directory, or `None` if another directory has the ID.
     pub fn vouch(&self, member: MemberId, instance: MemberId) -> Option<Self> {
         let mut vouching = self.clone();
         let given = *vouching.vouched.entry(member).or_insert(instance);

@@ -1,8 +1,9 @@
 //! Defines the bootstrap messages and their wire encoding.
 //!
-//! Each pipe carries one exchange. A query consists of [`MembershipQuery`] and [`MembershipReply`], followed by [`InitialConfig`] and [`InitialConfigAck`]
-//! if the response announces them. A ballot consists of [`Prepare`], [`Promise`], [`Accepted`] in both directions,
-//! [`InitialConfig`] and [`InitialConfigAck`]. The encoding is protobuf, so that newer releases can add fields. Decoding never panics.
+//! Each pipe carries one exchange. A query consists of [`MembershipQuery`] and [`MembershipReply`], followed by
+//! [`InitialConfig`] and [`InitialConfigAck`] if the response announces them. A ballot consists of [`Prepare`],
+//! [`Promise`], [`Accepted`] in both directions, [`InitialConfig`] and [`InitialConfigAck`]. The encoding is protobuf,
+//! so that newer releases can add fields. Decoding never panics.
 
 use super::ballot::{Acceptor, Ballot};
 use almadia_command::{ClusterId, MemberId};
@@ -25,7 +26,7 @@ pub struct MembershipQuery {
     pub peer_urls: Vec<String>,
 }
 
-/// The response to an [`MembershipQuery`].
+/// The response to a [`MembershipQuery`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipReply {
     /// The responder's instance ID.
@@ -34,9 +35,9 @@ pub struct MembershipReply {
     pub name: String,
     /// The responder's cluster ID, or 0 if it has none. If set, `founding`, `initial_names` and `seen` are empty.
     pub cluster: ClusterId,
-    /// Whether a [`InitialConfig`] follows, because the requester is an initial member of the cluster.
+    /// Whether an [`InitialConfig`] follows, because the requester is an initial member of the cluster.
     pub offers: bool,
-    /// Whether an [`JoinAccepted`] follows, because the cluster has an ID for the requester's address.
+    /// Whether a [`JoinAccepted`] follows, because the cluster has an ID for the requester's address.
     pub admits: bool,
     /// Whether the responder may take part in a bootstrap (`--initial-cluster-state new`).
     pub founding: bool,

@@ -56,7 +56,7 @@ pub struct BootstrapInput {
     pub witnesses: Vec<String>,
     /// The latest response from each peer since this process started.
     pub heard: BTreeMap<String, QueryResult>,
-    /// The number of turns spent waiting for unreachable initial members, or `None` if all must respond.
+    /// The number of elapsed wait intervals for unreachable initial members, or `None` if all must respond.
     pub patience: Option<u32>,
     /// Whether ballots are disabled because the first member may bootstrap without one.
     pub is_bound: bool,

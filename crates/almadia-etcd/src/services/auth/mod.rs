@@ -92,7 +92,7 @@ async fn status<B: Backend>(
 }
 
 impl<B: Backend> Shared<B> {
-    /// Changes users and roles for a caller.
+    /// Applies a change to users or roles on behalf of a caller.
     async fn change<A>(
         &self,
         caller: &Caller,

@@ -40,7 +40,7 @@ pub(super) async fn replace<B: Backend, A>(
     Ok(replied)
 }
 
-/// Deleting [`SECRET_USER`] would make the first secret valid again. Enabling authentication draws a new one.
+/// Guards the deletion of [`SECRET_USER`], which would restore the original secret. Enabling auth generates a new one.
 pub(super) async fn check_deletion<B: Backend>(shared: &Shared<B>, caller: &Caller) -> Result<(), Status> {
     let view = shared
         .authorize(caller, Freshness::Linearizable, RequiredPermission::Root)

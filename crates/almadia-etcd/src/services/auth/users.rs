@@ -49,8 +49,8 @@ pub(super) async fn add<B: Backend>(
     Ok(replied)
 }
 
-/// Sets a password, which ends all tokens of the user. An empty password locks the account, as in etcd: the command carries an empty
-/// hash, which no password matches on a member of any release.
+/// Sets a password, which invalidates the user's tokens. An empty password locks the account, as in etcd: the command
+/// carries an empty hash, which no password matches on a member of any release.
 pub(super) async fn change_password<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

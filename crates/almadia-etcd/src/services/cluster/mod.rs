@@ -1,6 +1,6 @@
 //! Serves the Cluster service: lists and changes the members, on any member.
 //!
-//! Form is checked here, the leader decides whether a change is allowed. Headers have no revision, as in etcd.
+//! Requests are validated here, and the leader decides whether to allow a change. As in etcd, headers have no revision.
 
 mod urls;
 
@@ -42,7 +42,7 @@ pub(crate) async fn serve<B: Backend>(
 /// leader, the list from the last checkpoint is returned.
 const RECOVERY_MAX: Duration = Duration::from_secs(3);
 
-/// Lists the members by id; linearizable only if asked. Its header has no revision.
+/// Lists the members in ID order. The read is linearizable only on request, and the header has no revision.
 pub(crate) async fn member_list<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -138,7 +138,7 @@ async fn member_promote<B: Backend>(
 }
 
 impl<B: Backend> Shared<B> {
-    /// The leader checks the user again, but not the token, so this member must verify that by the newest state.
+    /// Authorizes a membership change with a linearizable read, because the leader rechecks the user but not the token.
     async fn membership_permit(&self, caller: &Caller) -> Result<RootPermit, ApiError> {
         self.root_permit(caller, Freshness::Linearizable).await
     }

@@ -1,6 +1,6 @@
 //! Checks and sorts peer URLs by etcd's rules.
 //!
-//! `http` or `https`, a host and a port, and no path; or `unix` or `unixs` and the socket's file.
+//! A URL is either `http` or `https` with a host, a port and no path, or `unix` or `unixs` with a socket path.
 
 use crate::error::ApiError;
 

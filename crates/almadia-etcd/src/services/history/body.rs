@@ -1,4 +1,4 @@
-//! Sends the responses of a History stream at the pace of its client.
+//! Sends the responses of a History stream with backpressure.
 //!
 //! Each response is a [`chunked_body`], so a client that stops reading loses the response and its memory permit.
 

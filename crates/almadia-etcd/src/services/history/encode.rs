@@ -21,13 +21,13 @@ pub(super) struct RevisionPart<'a> {
     pub(super) revision: Revision,
     pub(super) provenance: &'a Provenance,
     pub(super) changes: &'a [Change],
-    /// If set, `sub` counts from here, because the true positions would reveal changes of other keys.
+    /// If set, `sub` is renumbered from this value, because the original positions would reveal changes to other keys.
     pub(super) renumbered_from: Option<u32>,
     pub(super) is_partial: bool,
 }
 
 impl EncodedResponse {
-    /// `other_fields` has no revisions. In protobuf the order of fields does not matter.
+    /// Encodes a response. `other_fields` must contain no revisions. Field order is irrelevant in protobuf.
     pub(super) fn new(
         parts: &[RevisionPart<'_>],
         keys_only: bool,
@@ -60,7 +60,7 @@ impl EncodeResponse for EncodedResponse {
 }
 
 impl RevisionPart<'_> {
-    /// Returns the changes with their `sub`.
+    /// Returns each change with its sub-revision.
     fn numbered(&self) -> impl Iterator<Item = (&Change, i64)> {
         self.changes.iter().zip(0..).map(|(change, index)| {
             let sub = (self.renumbered_from).map_or(change.record.sub(), |first| first + index);

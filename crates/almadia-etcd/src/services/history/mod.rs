@@ -1,6 +1,6 @@
 //! Serves the History service: changes with their time and author, and lookups by time.
 //!
-//! `docs/internals/api.md` explains the bounds of a stream and what its position promises.
+//! `docs/internals/api.md` explains a stream's limits and the guarantees of its position.
 
 mod body;
 mod encode;
@@ -43,7 +43,7 @@ async fn changes<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Result<Resp
     Ok(shared.paced(&caller, body::respond(session, shared.config.limits.body_timeout)))
 }
 
-/// Open to every user, like the revision in a response header.
+/// Resolves a time to a revision. Any user may call this, because response headers expose the revision too.
 async fn revision_at<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

@@ -27,18 +27,18 @@ pub(super) struct ChangeReader {
     cluster: ClusterId,
     /// The last revision of the stream.
     end: Revision,
-    /// The stream fails rather than skip this event or a later one.
+    /// Sequence number of the first required event. The stream fails rather than skip it or a later event.
     required_sequence: u64,
-    /// The views from before recent compactions, for a following stream.
+    /// Views retained from before recent compactions, for a stream in follow mode.
     pub(super) retention: Option<Arc<Retention>>,
 }
 
 /// The position of a stream.
 #[derive(Clone, Debug)]
 pub(super) struct Cursor {
-    /// The next change.
+    /// Position of the next change to send.
     next: Position,
-    /// The last event.
+    /// Sequence number of the last event sent.
     sequence: u64,
     /// All changes up to and including this time have been sent.
     time_ms: u64,
@@ -58,13 +58,13 @@ pub(super) struct Batch {
     pub(super) response: EncodedResponse,
     pub(super) cursor: Cursor,
     pub(super) is_empty: bool,
-    /// The view has nothing more for this stream.
+    /// Whether the stream has reached the end of the view.
     pub(super) is_caught_up: bool,
     pub(super) is_last: bool,
 }
 
 impl ChangeReader {
-    /// Checks a request against a view from after a read barrier.
+    /// Validates a request against a view obtained after a read barrier.
     pub(super) fn new(
         request: pb::ChangesRequest,
         actor: Option<Actor>,
@@ -133,7 +133,7 @@ impl ChangeReader {
         ReadAccess::check(view, self.actor.clone(), &self.selection, self.request.events)
     }
 
-    /// Builds the response that follows `cursor`. `view` is the member's current one. May wait for the disk.
+    /// Builds the response that follows `cursor`. `view` is the member's current view. May block on disk I/O.
     pub(super) fn read(&self, view: &View, cursor: &Cursor) -> Result<Batch, Status> {
         let access = self.access(view)?;
         let (mut events, last) = self.next_events(view, cursor)?;

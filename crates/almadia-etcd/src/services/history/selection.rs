@@ -10,7 +10,7 @@ use almadia_store::{AuthRefusal, RequiredPermission, View};
 #[derive(Debug)]
 pub(super) struct Selection {
     range: Interval,
-    /// Sorted, and none is a prefix of another.
+    /// Excluded prefixes, sorted. None is a prefix of another.
     excluded: Vec<Vec<u8>>,
 }
 
@@ -18,7 +18,7 @@ pub(super) struct Selection {
 #[derive(Debug)]
 struct Interval {
     start: Vec<u8>,
-    /// `None` is after all keys.
+    /// The exclusive end, or `None` if unbounded.
     end: Option<Vec<u8>>,
 }
 
@@ -49,7 +49,7 @@ impl Selection {
 }
 
 impl Interval {
-    /// From `key` and `range_end` as in etcd's requests.
+    /// Creates an interval from an etcd-style `key` and `range_end`.
     fn new(key: &[u8], range_end: &[u8]) -> Self {
         let end = match range_end {
             [] => Some([key, &[0]].concat()),
@@ -73,10 +73,10 @@ impl Interval {
 }
 
 impl<'a> ReadAccess<'a> {
-    /// The identity of `actor` was proved when the stream began. As for a watch, only its permissions are checked again.
+    /// Rechecks the permissions of `actor`. As with a watch, the user is authenticated only when the stream starts.
     ///
     /// # Errors
-    /// The user no longer exists, may read none of the selected keys, or lacks the role root and `needs_root` is set.
+    /// The user no longer exists, may read none of the selected keys, or lacks the root role and `needs_root` is set.
     pub(super) fn check(
         view: &'a View,
         mut actor: Option<Actor>,
@@ -95,7 +95,7 @@ impl<'a> ReadAccess<'a> {
         Ok(access)
     }
 
-    /// Also true while authentication is disabled.
+    /// Returns true if the caller has the root role or authentication is disabled.
     pub(super) fn is_root(&self) -> bool {
         self.is_root
     }
@@ -105,7 +105,7 @@ impl<'a> ReadAccess<'a> {
         self.is_root || self.view.permits(self.actor.as_ref(), need).is_ok()
     }
 
-    /// Depends on the permissions alone, so the result reveals nothing about the keys.
+    /// Returns whether any part of `range` is readable. Uses only the permissions, so it reveals nothing about keys.
     fn may_read_some(&self, range: &Interval) -> bool {
         let auth = self.view.auth();
         let user = self.actor.as_ref().and_then(|actor| auth.user(&actor.user));

@@ -20,13 +20,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
-/// A stream that has caught up looks for new changes at this interval, so that a write wakes no task.
+/// Interval at which a caught-up stream polls for changes. Polling avoids waking a task on every write.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A stream gets a response at least at this interval, even if it is empty.
+/// Maximum interval between responses. An idle stream receives empty responses.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// At a heartbeat, a log time that has not advanced for this long is advanced by a log entry.
+/// Minimum time for which the log time must be unchanged before a heartbeat proposes an entry to advance it.
 const IDLE_MIN: Duration = Duration::from_millis(500);
 
 /// The view from before a compaction is retained for one to two of these intervals.
@@ -35,7 +35,7 @@ const RETENTION_INTERVAL: Duration = Duration::from_secs(1);
 /// A response and the memory that is reserved for it.
 type ReservedResponse = (EncodedResponse, Option<ResponsePermit>);
 
-/// One `Changes` call.
+/// The state of one `Changes` call.
 pub(super) struct Session<B> {
     stream: ChangeStream<B>,
     /// Completes when the member can no longer serve the stream.
@@ -53,7 +53,7 @@ struct ChangeStream<B> {
     follows: bool,
     is_caught_up: bool,
     is_over: bool,
-    /// `None` before the first response.
+    /// Time of the last heartbeat, or `None` before the first response.
     last_heartbeat: Option<Instant>,
     /// The log time, and when this stream first saw it.
     log_time: (u64, Instant),
@@ -176,15 +176,15 @@ impl<B: Backend> ChangeStream<B> {
         self.reader.read(&view, &self.cursor)
     }
 
-    /// Fails on a member that is cut off or far behind, so that the client moves to another one.
+    /// Fails if this member is partitioned or lagging, so that the client fails over to another member.
     async fn confirm(&self) -> Result<(), ApiError> {
         let barrier = timeout(self.shared.config.leaderless_max, self.shared.read_barrier());
         let (confirmed, ()) = futures_util::future::join(barrier, self.advance_idle_time()).await;
         confirmed.unwrap_or(Err(ApiError::TimedOut))
     }
 
-    /// A clock cannot show that the history is complete, because a write with an earlier time may still be in flight.
-    /// After a log entry with the current time, no change can get an earlier one. Only root can cause these entries.
+    /// Proposes an entry with the current time, after which no change can get an earlier timestamp. The clock alone
+    /// cannot prove the history complete, because an earlier write may be in flight. Only root triggers these entries.
     async fn advance_idle_time(&self) {
         if self.log_time.1.elapsed() < IDLE_MIN {
             return;
@@ -198,7 +198,7 @@ impl<B: Backend> ChangeStream<B> {
     }
 }
 
-/// Has a task of its own, because a stream does not run while its client does not read.
+/// Expires retained views. Runs in a separate task, because a stream is not polled while its client is not reading.
 async fn expire(retention: Weak<Retention>) {
     loop {
         sleep(RETENTION_INTERVAL).await;

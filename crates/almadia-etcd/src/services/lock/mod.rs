@@ -1,8 +1,8 @@
-//! Serves the Lock service: locks by keys on leases, compatible with etcd's clients.
+//! Serves the etcd-compatible Lock service, which implements locks using leased keys.
 //!
-//! The queue for a lock is in the store: keys under its name, by create revision ([`queue`]). A lock is granted only
-//! after a linearizable read has shown that its key still exists, so its lease is alive; the create revision can be
-//! used as a fencing token. A lease made for a caller without one is kept alive only while the caller waits.
+//! Waiters are stored as keys under the lock's name, ordered by create revision ([`queue`]). A lock is granted only
+//! after a linearizable read confirms that the key, and thus its lease, still exists. The create revision can be used
+//! as a fencing token. A caller without a lease gets an implicit one, which is renewed only while the caller waits.
 
 pub(crate) mod queue;
 

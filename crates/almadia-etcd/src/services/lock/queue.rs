@@ -1,6 +1,6 @@
-//! Queues callers by keys `name/<lease id>`, with the recipe of etcd's `clientv3/concurrency`.
+//! Queues callers as keys `name/<lease id>`, following etcd's `clientv3/concurrency` recipe.
 //!
-//! So its users and ours share the same queues. The lease id is hexadecimal; the oldest key is first.
+//! Users of that package therefore share these queues. The lease ID is hexadecimal, and the oldest key is first.
 
 use crate::backend::Backend;
 use crate::context::WriteResult;
@@ -20,24 +20,24 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
-/// The deletion of an abandoned key is retried for a minute while the cluster is too busy for it.
+/// Maximum number of retries (about one minute) to delete an abandoned key while the cluster is overloaded.
 const LEAVE_RETRIES_MAX: u32 = 600;
 const LEAVE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Time to live, in seconds, of the lease made for a caller without one, as in etcd.
+/// TTL in seconds of the implicit lease for a caller that supplies none, as in etcd.
 const SESSION_TTL: i64 = 60;
 
-/// Interval at which that lease is renewed while its owner waits: a third of its time to live, as in etcd's client.
+/// Renewal interval of an implicit lease while its owner waits: a third of the TTL, as in etcd's client.
 const SESSION_RENEWED: Duration = Duration::from_secs(20);
 
 /// Upper estimate of a request's size in the log, excluding names and values.
 const PARTS_BYTES: usize = 64;
 
-/// The keys under one name, on behalf of one caller.
+/// A caller's handle to the wait queue of one lock or election.
 pub(crate) struct Queue<B> {
     shared: Arc<Shared<B>>,
     caller: Caller,
-    /// The name and a slash.
+    /// The lock or election name with a trailing slash.
     prefix: Bytes,
 }
 
@@ -140,8 +140,8 @@ impl<B: Backend> Queue<B> {
         })
     }
 
-    /// Renews the lease that was made for this call, as long as it is polled; callers renew their own. After the
-    /// response it expires within its time to live, as in etcd.
+    /// Renews the implicit lease for as long as this future is polled. After the response, the lease expires within its
+    /// TTL, as in etcd. Leases supplied by the caller are not renewed.
     pub(crate) async fn keep_session(&self, place: &QueuePosition) -> Infallible {
         if !place.has_own_session {
             return std::future::pending().await;
@@ -293,7 +293,7 @@ impl<B: Backend> Queue<B> {
         self.shared.authorize(&self.caller, freshness, need).await
     }
 
-    /// Returns a header instead of the view, because the callers may then wait indefinitely.
+    /// Reads one record of `range`. Returns a header instead of the view, because callers may wait indefinitely.
     async fn find(&self, range: &Range) -> Result<(Option<Record>, pb::ResponseHeader), ApiError> {
         let view = self.view(Freshness::Linearizable).await?;
         let mut found = view.range(range)?;

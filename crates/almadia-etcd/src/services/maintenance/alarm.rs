@@ -12,7 +12,7 @@ use pb::alarm_request::AlarmAction;
 use prost::Message;
 use tonic::Status;
 
-/// Lists, raises or clears. An unknown action gets an empty response, as in etcd.
+/// Lists, raises or clears alarms. An unknown action gets an empty response, as in etcd.
 pub(crate) async fn alarm<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,
@@ -53,8 +53,8 @@ pub(crate) async fn alarm<B: Backend>(
     })
 }
 
-/// Returns a cleared alarm that was never raised in the log: one of the members' own ([`active_alarms`]). It is listed
-/// again as long as its reason persists. The client may have seen it on another member in the same state.
+/// Returns the alarm to report as cleared if it is member-local ([`active_alarms`]) and thus not in the log. The alarm
+/// stays active while its cause persists. The client may have seen it on another member in the same state.
 fn own_cleared(status: &backend::Status, change: &AlarmChange) -> Option<Alarm> {
     let is_member = status
         .members

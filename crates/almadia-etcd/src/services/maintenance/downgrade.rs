@@ -1,7 +1,7 @@
-//! Prepares a downgrade as etcd does: checks, enables and cancels it.
+//! Validates, enables and cancels downgrades, as etcd does.
 //!
-//! The versions are those of the etcd release that Almadia follows. The target is kept in the log and shown in
-//! each status and in `/version`. Almadia's own files have format versions of their own.
+//! Versions refer to the emulated etcd release. The target is stored in the log and reported by Status and `/version`.
+//! Almadia's file formats are versioned separately.
 
 use crate::backend::Backend;
 use crate::config::Config;

@@ -1,6 +1,6 @@
 //! Serves the Maintenance service: status, alarms, hashes, backups.
 //!
-//! None of it blocks other requests: hashes come from a view, backups from immutable files.
+//! These calls do not block other requests: hashes come from a view, backups from immutable files.
 
 mod alarm;
 mod downgrade;
@@ -62,7 +62,7 @@ async fn move_leader<B: Backend>(
     )))
 }
 
-/// Returns when the space of all compacted revisions is free. The member serves meanwhile.
+/// Waits until the space of all compacted revisions is reclaimed. The member keeps serving requests.
 async fn defragment<B: Backend>(
     shared: &Shared<B>,
     caller: Caller,

@@ -32,14 +32,14 @@ const READ_BYTES: usize = 4 * PIECE_BYTES;
 /// Maximum number of chunks queued for a slow client.
 const PIECES_WAITING_MAX: usize = 1;
 
-/// An export holds a view and a thread. It ends when its client reads nothing for this long.
+/// Time after which an export is aborted if the client reads nothing, because it holds a view and a thread.
 const EXPORT_STALL_MAX: Duration = Duration::from_secs(300);
 
-/// An export also ends when its client is [`EXPORT_STALL_MAX`] behind this rate, which bounds the age of its view.
+/// Minimum export rate, which bounds the view's age. An export that falls [`EXPORT_STALL_MAX`] behind it is aborted.
 const EXPORT_BYTES_PER_SECOND_MIN: u32 = 256 * 1024;
 
-/// A backup holds only files, and may be as slow as `--max-rate` makes it. It ends when its client reads nothing for
-/// this long.
+/// Time after which a backup is aborted if the client reads nothing. There is no minimum rate, because a backup pins
+/// only files and may be throttled by `--max-rate`.
 const BACKUP_STALL_MAX: Duration = Duration::from_secs(3600);
 
 /// Interval of the empty keep-alive chunks that are sent while the size of an export is computed.
@@ -47,7 +47,7 @@ const HEARTBEAT: Duration = Duration::from_millis(500);
 
 type ChunkSender = mpsc::Sender<Result<ProstResponse<pb::SnapshotResponse>, Status>>;
 
-/// The next bytes of a file, and how many follow them.
+/// A chunk of a file and the number of bytes remaining after it.
 type Chunk = Result<(Bytes, u64), String>;
 
 enum Source {
@@ -273,7 +273,7 @@ impl<F: FnMut(&[u8]) -> io::Result<()>> Write for WriteWith<F> {
 mod tests {
     use super::*;
 
-    /// Returns whether a client that reads one piece in each interval receives 5000 of them.
+    /// Returns whether a transfer of 5000 chunks completes if the client reads one chunk per `interval`.
     async fn completes(is_export: bool, interval: Duration) -> bool {
         let (tx, mut rx) = mpsc::channel(PIECES_WAITING_MAX);
         tokio::spawn(async move {

@@ -13,7 +13,7 @@ use almadia_store::{RequiredPermission, View};
 use std::time::Duration;
 use tonic::Status;
 
-/// After a start, a request waits this long for the member to catch up. It is short of the usual client timeouts,
+/// Maximum time that a request waits for the member to catch up after startup. It is below typical client timeouts,
 /// because operators need the status of a member without a quorum.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(1);
 

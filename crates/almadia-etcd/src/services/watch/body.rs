@@ -1,7 +1,7 @@
-//! Sends the responses of a watch stream at the pace of its client.
+//! Sends the responses of a watch stream with backpressure.
 //!
-//! Small responses are gathered into one frame; large ones are written frame by frame. Between two frames a stream holds nothing that
-//! the store cannot take back.
+//! Small responses are batched into one frame, and large ones are split across frames. Between frames, a stream holds
+//! no memory that the store cannot reclaim.
 
 use super::large_reply::{LargeReply, Progress};
 use super::session::{Outgoing, Session};
@@ -23,7 +23,7 @@ pub(super) struct WatchBody<B> {
     backlog: Backlog,
     /// The large response that is being written.
     large: Option<Box<LargeReply>>,
-    /// The final status, from when it is known until it is sent.
+    /// The final status, if it is known but not yet sent.
     end: Option<Status>,
     is_over: bool,
 }

@@ -1,6 +1,7 @@
-//! Encodes a large watch response piece by piece, as its client reads it.
+//! Encodes a large watch response incrementally, as its client reads it.
 //!
-//! gRPC sends a message's length first, so the events are measured before they are written. Neither pass holds more than one slice.
+//! gRPC sends a message's length first, so the events are measured before they are written. Neither pass holds more
+//! than one slice of events.
 
 use super::reply::{self, WatchReply};
 use crate::error::ApiError;
@@ -13,28 +14,28 @@ pub(super) struct LargeReply {
     /// The fields other than the events.
     head: WatchReply,
     events: Box<EventCursor>,
-    /// For a client that asked for fragments: each is below this size or has one event. As etcd splits them.
+    /// Fragment size limit, if the client requested fragments. As in etcd, a single event may exceed it.
     fragment_bytes_max: Option<usize>,
     state: State,
 }
 
 enum State {
-    /// The next message has `count` events of `bytes` before `from`.
+    /// Computing the size of the next message: `count` events totalling `bytes` so far, resuming at `from`.
     Measuring {
         from: Position,
         bytes: usize,
         count: u64,
     },
-    /// The message lacks `left` bytes; `offset` bytes of its current event are written.
+    /// Writing a message: `left` bytes remain, and `offset` bytes of the current event have been written.
     Writing { left: usize, offset: usize },
 }
 
-/// Why [`LargeReply::write`] has returned.
+/// The result of a call to [`LargeReply::write`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// The frame is full, or other tasks should have a turn.
+    /// The frame is full, or the task should yield.
     Paused,
-    /// Everything is written.
+    /// The response is complete.
     Finished,
 }
 
@@ -53,8 +54,8 @@ impl LargeReply {
         self.events.park();
     }
 
-    /// Continues the response until `frame` has about `frame_bytes`. `note_events` receives the watch ID, and the number
-    /// and size of the events of each message.
+    /// Continues the response until `frame` has about `frame_bytes`. `note_events` receives the watch ID, and the
+    /// number and size of the events of each message.
     ///
     /// # Errors
     /// The stream must end, perhaps in the middle of a message.
@@ -108,7 +109,7 @@ impl LargeReply {
         Ok(Progress::Paused)
     }
 
-    /// Measures one more slice. Returns the bytes and the number of the next message's events once they are known.
+    /// Measures the next slice of events. Returns the next message's event size and count once they are known.
     fn measure(
         &mut self,
         from: Position,
@@ -147,7 +148,7 @@ impl State {
     }
 }
 
-/// `Unavailable`, so that the client resumes: it then gets the events again, or learns that they are compacted.
+/// Returns `Unavailable`, so that the client resumes the watch and either receives the events or a compaction error.
 fn interrupted(refusal: Refusal) -> Status {
     match refusal {
         Refusal::Compacted => Status::unavailable(

@@ -1,8 +1,8 @@
 //! Serves the Watch service: many watches on one stream.
 //!
-//! [`almadia_store::watch`] decides which events a watch gets; this module adds etcd's messages: ids, options,
-//! permissions, progress notifications, and the end of a stream. The task that serves the stream's responses does all
-//! of it, when the connection asks for more: so nothing is encoded for a client that does not read.
+//! [`almadia_store::watch`] decides which events a watch gets; this module adds etcd's messages: IDs, options,
+//! permissions, progress notifications, and the end of a stream. All work happens when the connection polls the
+//! response body, so nothing is encoded for a client that does not read.
 
 mod body;
 mod large_reply;

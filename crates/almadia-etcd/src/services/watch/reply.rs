@@ -1,6 +1,6 @@
 //! Encodes one response of a watch stream.
 //!
-//! Records are encoded `mvccpb.KeyValue`s already: an event is copied from them, and no message is built.
+//! Records are already encoded as `mvccpb.KeyValue`, so they are copied without building an intermediate message.
 
 use crate::messages::encode::{
     bool_len, header_len, message_len, number_len, put_bool, put_header, put_message, put_number,
@@ -30,7 +30,7 @@ const DELETE: i64 = 1;
 /// Upper bound on the size of the tags and lengths that precede an event's record.
 const RECORD_HEAD_BYTES_MAX: usize = 32;
 
-/// A message to the client.
+/// A `WatchResponse` before encoding.
 #[derive(Debug, Default)]
 pub(crate) struct WatchReply {
     pub(crate) header: ResponseHeader,
@@ -41,7 +41,7 @@ pub(crate) struct WatchReply {
     pub(crate) cancel_reason: String,
     pub(crate) fragment: bool,
     pub(crate) events: Option<Events>,
-    /// The events are sent with their previous versions.
+    /// Whether events include the previous key-value pair.
     pub(crate) with_prev: bool,
 }
 
@@ -106,7 +106,7 @@ pub(super) fn event_field_len(size: EventSize) -> usize {
     message_len(event_len(size))
 }
 
-/// Writes these bytes of an event's field.
+/// Writes the byte range `part` of an encoded event.
 pub(super) fn put_event_part(event: &Event, with_prev: bool, part: Range<usize>, into: &mut Vec<u8>) {
     let size = event.size(with_prev);
     if part.len() == event_field_len(size) {
@@ -134,7 +134,7 @@ fn event_len(size: EventSize) -> usize {
     number_len(event_type(size)) + message_len(size.record_bytes) + size.prev_bytes.map_or(0, message_len)
 }
 
-/// Everything before the event's record.
+/// Writes the tags, lengths and event type that precede an event's record.
 fn put_event_head(size: EventSize, into: &mut Vec<u8>) {
     put_message(EVENTS, event_len(size), into);
     put_number(TYPE, event_type(size), into);

@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tonic::Status;
 
-/// Ends a stream on which the client can neither send nor receive anything more. An error, since jetcd ignores errors of a watch that it
-/// has closed, and reports a normal end to the application a second time.
+/// Error message that ends a half-closed stream with no watches left. It is an error because jetcd ignores errors on a
+/// closed watch, whereas it would report a normal completion to the application twice.
 const SPENT: &str = "etcdserver: watch canceled";
 
 /// The watch ID in responses about a rejected watch, or about all watches of a stream.
@@ -40,7 +40,7 @@ pub(super) enum Outgoing {
     Large(Box<LargeReply>),
 }
 
-/// A watch stream: polled for the next message to its client.
+/// The state of a watch stream, which is polled for its next response.
 pub(super) struct Session<B> {
     shared: Arc<Shared<B>>,
     caller: Caller,
@@ -52,7 +52,7 @@ pub(super) struct Session<B> {
     next_id: i64,
     replies: VecDeque<Outgoing>,
     ticker: Option<Ticker>,
-    /// A request for a watch while it is being authorized; no other request is read meanwhile.
+    /// A create request that awaits authorization. No further requests are read until it completes.
     knowing: Option<PendingPermit>,
     /// Resolves when the server must terminate the stream.
     cut: Pin<Box<dyn Future<Output = ApiError> + Send>>,
@@ -82,9 +82,9 @@ struct ClientWatch {
     slot: WatchSlot,
     prev: bool,
     fragment: bool,
-    /// Gets progress notifications.
+    /// Whether the client requested progress notifications.
     progress: bool,
-    /// Nothing was sent since the last tick.
+    /// Whether the watch has been idle since the last tick.
     is_quiet: bool,
     /// Whether a compaction cancelled the watch, whose ID remains in use.
     is_over: bool,
@@ -170,7 +170,7 @@ impl<B: Backend> Session<B> {
         Poll::Ready(told)
     }
 
-    /// Checks the end of the stream, the client's next request and the ticker; at most one of the last two at a time.
+    /// Polls for stream termination, then handles at most one client request or progress tick.
     fn hear_client(&mut self, requests: &mut usize) -> Result<(), Status> {
         let waker = self.wake.client.waker();
         let context = &mut Context::from_waker(&waker);
@@ -226,8 +226,8 @@ impl<B: Backend> Session<B> {
         }
     }
 
-    /// Whether nothing more can come on this stream: its client has closed its side, and no watch is left. etcd keeps such a stream until
-    /// its client cancels it. Some clients never do: they close a watch by closing their side of its stream.
+    /// Returns whether the client has half-closed the stream and no watches remain. etcd keeps such a stream open until
+    /// the client cancels it, but some clients only ever half-close it.
     fn is_spent(&self) -> bool {
         self.requests.is_none() && self.knowing.is_none() && self.by_id.values().all(|named| named.is_over)
     }
@@ -294,7 +294,7 @@ impl<B: Backend> Session<B> {
         });
     }
 
-    /// Reserves one more watch.
+    /// Acquires a slot for a new watch.
     fn place(&self, permit: &Permit) -> Result<Slot, ApiError> {
         let slots = &self.shared.watch_slots;
         if self.by_id.len() >= self.shared.config.limits.stream_watches_max {

@@ -1,4 +1,4 @@
-//! Times the progress notifications of a watch stream.
+//! Schedules the progress notifications of a watch stream.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ pub(super) struct Ticker {
     sleep: Pin<Box<Sleep>>,
 }
 
-/// The number of tickers so far, by which their intervals are spread evenly.
+/// Number of tickers created, used to derive evenly distributed jitter.
 static TICKERS: AtomicU64 = AtomicU64::new(0);
 
 impl Ticker {
@@ -23,7 +23,6 @@ impl Ticker {
         Self { interval, sleep }
     }
 
-    /// Ready once per interval.
     pub(super) fn poll_tick(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let ticked = self.sleep.as_mut().poll(context);
         if ticked.is_ready() {

@@ -7,21 +7,21 @@ use httlib_huffman::DecoderSpeed;
 use std::borrow::Cow;
 use tonic::codegen::http::{HeaderValue, uri::Authority};
 
-/// A replacement consists of this character, which a URI allows and no host name contains.
+/// Filler character for replaced values. It is valid in a URI but never occurs in a host name.
 const PLACEHOLDER: u8 = b'!';
 
 const NAME: &[u8] = b":authority";
 
-/// [`NAME`] in the Huffman code, in which each string has exactly one valid encoding.
+/// The Huffman encoding of [`NAME`]. Each string has exactly one valid encoding.
 const NAME_HUFFMAN: &[u8] = &[0xb8, 0x3b, 0x53, 0x39, 0xec, 0x32, 0x7d, 0x7f];
 
-/// The static table's entry `:authority`, whose value is empty.
+/// Static table index of `:authority`, whose value is empty.
 const STATIC_INDEX: u8 = 1;
 
 /// The index of the newest entry of the dynamic table.
 const DYNAMIC_INDEX_MIN: u32 = 62;
 
-/// Whether `authority` stands for one that was replaced. It says nothing about the host that the client has named.
+/// Returns whether `authority` is a placeholder, which carries no information about the original host.
 pub(crate) fn is_placeholder(authority: &str) -> bool {
     !authority.is_empty() && authority.bytes().all(|byte| byte == PLACEHOLDER)
 }
@@ -32,8 +32,9 @@ pub(super) struct Malformed;
 /// Rewrites the header blocks of one connection, in their order.
 #[derive(Default)]
 pub(super) struct FieldRewriter {
-    /// Bit `n` is set if the `n`-th newest entry of the dynamic table is named `:authority`. Eviction removes the oldest
-    /// entries and changes no other index, so it needs no tracking. The table's 4096 bytes hold at most 128 entries.
+    /// Bit `n` is set if the `n`-th newest entry of the dynamic table is named `:authority`. Eviction removes the
+    /// oldest entries and changes no other index, so it needs no tracking. The table's 4096 bytes hold at most 128
+    /// entries.
     authority_entries: u128,
 }
 
@@ -110,7 +111,7 @@ impl FieldRewriter {
     }
 }
 
-/// Replaces the end of the field that has just been read by a string literal of placeholder characters.
+/// An edit that replaces the end of the last parsed field with a string literal of placeholder characters.
 struct Edit {
     removed_len: usize,
     /// The first byte of the replacement, if the whole field is removed.
@@ -118,7 +119,7 @@ struct Edit {
     placeholder_len: usize,
 }
 
-/// Returns whether h2 rejects this authority although it is a valid field value. Control characters stay an error.
+/// Returns whether h2 rejects this authority although it is a valid field value. Control characters are not replaced.
 fn needs_replacing(authority: &[u8]) -> bool {
     Authority::try_from(authority).is_err() && HeaderValue::from_bytes(authority).is_ok()
 }

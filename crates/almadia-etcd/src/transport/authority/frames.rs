@@ -1,4 +1,4 @@
-//! Finds the header blocks among a client's HTTP/2 frames (RFC 9113), and frames rewritten blocks.
+//! Extracts header blocks from a client's HTTP/2 frames (RFC 9113), and re-frames rewritten blocks.
 //!
 //! It reports no errors. At a malformed block it stops scanning, and the library closes the connection.
 
@@ -6,13 +6,13 @@ use super::fields::{FieldRewriter, Malformed};
 use crate::transport::activity::PREFACE;
 use std::borrow::Cow;
 
-/// Length, type, flags and stream of a frame (section 4.1).
+/// Size of a frame header: length, type, flags and stream ID (section 4.1).
 const FRAME_HEADER_BYTES: usize = 9;
 
 /// The default of `SETTINGS_MAX_FRAME_SIZE`, which the server does not raise.
 const PAYLOAD_BYTES_MAX: usize = 16 * 1024;
 
-/// Stream dependency and weight in a HEADERS frame (section 6.2).
+/// Size of the stream dependency and weight in a HEADERS frame (section 6.2).
 const PRIORITY_BYTES: usize = 5;
 
 pub(super) const HEADERS: u8 = 1;
@@ -28,7 +28,7 @@ pub(super) enum Step {
     Keep(usize),
     /// Pass on `frames` instead of the first `len` bytes.
     Replace { len: usize, frames: Vec<u8> },
-    /// Call again with the same bytes and more.
+    /// More input is needed. Call again with further bytes appended.
     Incomplete,
 }
 
@@ -36,7 +36,7 @@ pub(super) enum Step {
 enum Position {
     /// Within the connection preface, with these bytes remaining.
     Preface(&'static [u8]),
-    /// `skip` bytes before the next frame.
+    /// In the frame sequence, with `skip` bytes remaining until the next frame header.
     Frames { skip: usize },
     /// The client speaks HTTP/1, or has violated the protocol.
     Unscanned,
@@ -46,7 +46,7 @@ enum Position {
 pub(super) struct FrameScanner {
     position: Position,
     fields: FieldRewriter,
-    /// A header block of more frames ends the scanning, which bounds what the caller buffers.
+    /// Maximum number of frames per header block. Scanning stops beyond it, which bounds the caller's buffer.
     block_frames_max: usize,
 }
 

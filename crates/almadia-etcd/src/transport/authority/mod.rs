@@ -37,8 +37,8 @@ impl<IO> AuthorityFilter<IO> {
         }
     }
 
-    /// Filters the bytes of one read. Returns how many at their start can stay where they are, which usually is all of
-    /// them; the others go to `output` and `incomplete`.
+    /// Filters the bytes of one read. Returns the length of the unchanged prefix, which is usually the whole input. The
+    /// remaining bytes are moved to `output` and `incomplete`.
     fn filter(&mut self, read: &[u8]) -> usize {
         let mut joined = std::mem::take(&mut self.incomplete);
         let is_joined = !joined.is_empty();

@@ -25,7 +25,7 @@ const STATIC_TABLE: [(&str, &str); 4] = [
 pub(super) struct FieldStyle {
     /// Refer to a table entry with the same name and value, if there is one.
     pub(super) indexed: bool,
-    /// Refer to the oldest table entry with the same name, which is the first to suffer from a wrong eviction.
+    /// Refer to the oldest table entry with the same name, which exposes an incorrect eviction soonest.
     pub(super) dynamic_name: bool,
     pub(super) static_name: bool,
     /// The first bits of a literal: 0x40 adds it to the table, 0x00 and 0x10 do not.

@@ -103,7 +103,7 @@ fn encode(calls: &[Call]) -> Vec<u8> {
     client.sent
 }
 
-/// The authority and metadata of each request that the library accepts, if `sent` arrives in reads of `read_len` bytes.
+/// Returns the authority and metadata of each request that h2 accepts when reading `sent` in `read_len`-byte chunks.
 fn served(sent: &[u8], read_len: usize) -> Vec<Vec<String>> {
     let (tx, mut rx) = mpsc::unbounded_channel();
     let service = service_fn(move |request: Request<Incoming>| {
@@ -145,9 +145,9 @@ fn read_lens() -> impl Strategy<Value = usize> {
 }
 
 proptest! {
-    /// A table that is out of step shows as a wrong value or a closed connection.
+    /// A desynchronized HPACK table would cause a wrong header value or a closed connection.
     #[test]
-    fn every_request_is_served_with_its_own_fields(calls in calls(ANY), read_len in read_lens()) {
+    fn authority_filter_preserves_request_headers(calls in calls(ANY), read_len in read_lens()) {
         let expected: Vec<_> = calls.iter().map(Call::expected).collect();
         prop_assert_eq!(served(&encode(&calls), read_len), expected);
     }
@@ -185,7 +185,7 @@ fn oversized_rewritten_block_is_split() {
     assert_eq!(served(&encode(&calls), 1000), calls.map(|call| call.expected()));
 }
 
-/// The library resets these streams, and the connection goes on.
+/// h2 resets these streams but keeps the connection open.
 #[test]
 fn control_characters_and_empty_table_entry_are_not_replaced() {
     let literal = FieldStyle {

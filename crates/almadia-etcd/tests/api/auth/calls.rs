@@ -182,7 +182,7 @@ async fn lease_requires_permission_for_attached_keys() {
     let _: pb::LeaseRevokeResponse = ann.call("Lease/LeaseRevoke", &revoke(5)).await.unwrap();
 }
 
-/// This includes open-ended ranges, of which etcd 3.5 checks only the first key. The stream survives a rejection.
+/// Covers open-ended ranges, for which etcd 3.5 checks only the first key. The stream survives a rejection.
 #[tokio::test]
 async fn watch_requires_permission_for_whole_range() {
     use pb::watch_client::WatchClient;

@@ -15,7 +15,7 @@ impl Client {
     }
 }
 
-/// Each change as `revision.sub key by user`.
+/// Formats each change as `revision.sub key by user`.
 fn described(response: &ChangesResponse) -> Vec<String> {
     let mut lines = Vec::new();
     for part in &response.revisions {
@@ -105,7 +105,7 @@ async fn permissions_are_checked_again_during_stream() {
 }
 
 #[tokio::test]
-async fn other_users_cannot_take_streams_of_root() {
+async fn root_has_reserved_history_streams() {
     let AuthFixture {
         server: _scene,
         root,

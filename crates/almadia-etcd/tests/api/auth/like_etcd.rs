@@ -1,7 +1,7 @@
 //! Compares auth with a real etcd under random changes and requests.
 //!
 //! Both servers get the same changes of users and roles and the same requests by different users. Every response must
-//! be the same, except for ids, terms and tokens. Runs when `ALMADIA_ETCD_BIN` names an etcd program;
+//! be the same, except for IDs, terms and tokens. Runs when `ALMADIA_ETCD_BIN` names an etcd binary;
 //! `ALMADIA_ETCD_STEPS` sets the number of requests and `ALMADIA_ETCD_SEED` the seed.
 //!
 //! etcd is started with `--backend-batch-limit 1`: without it 3.5 sometimes reads old users. Deliberate differences are
@@ -18,7 +18,7 @@ const STEPS: u64 = 1500;
 
 const USERS: [&str; 3] = ["root", "ann", "bob"];
 const ROLES: [&str; 3] = ["root", "r", "s"];
-/// One range end for each key.
+/// Permission ranges, with only one range end per start key.
 const RANGES: [(&str, &str); 6] = [
     ("a", ""),
     ("ab", "b"),
@@ -97,7 +97,7 @@ impl Etcd {
     }
 }
 
-/// One server, with the tokens of its users.
+/// A server under test and its users' tokens.
 struct Side {
     nobody: Client,
     tokens: BTreeMap<&'static str, String>,
@@ -287,7 +287,7 @@ impl Call {
     }
 }
 
-/// Returns whether the transaction, or one inside it, needs no permission: etcd answers such a one to any client.
+/// Returns whether the transaction or a nested one needs no permission. etcd serves those to any client.
 fn is_hollow(txn: &pb::TxnRequest) -> bool {
     let operations = || txn.success.iter().chain(&txn.failure);
     let nested = operations().any(|operation| {
@@ -372,7 +372,7 @@ fn scene_revision(server: &TestServer) -> i64 {
     server.backend.view().revision().get()
 }
 
-/// Bytes as a message, so that one function can call all methods.
+/// A pre-encoded message, so that one function can call any method.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct Encoded(Vec<u8>);
 

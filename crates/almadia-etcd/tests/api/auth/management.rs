@@ -286,7 +286,7 @@ async fn permission_changes_apply_immediately() {
     is_refused(ann.put("c").await, DENIED);
 }
 
-/// A malformed request is rejected as such, forevery user. The revision is checked only after the user.
+/// A malformed request fails validation for every user. The revision is checked only after authorization.
 #[tokio::test]
 async fn validation_precedes_auth_and_revision_checks() {
     let guarded = AuthFixture::new().await;

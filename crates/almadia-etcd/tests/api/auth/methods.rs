@@ -5,7 +5,7 @@
 use super::*;
 use almadia_etcd::proto::{grpc_health_v1, grpc_reflection_v1, v3electionpb, v3lockpb};
 
-/// Watches are rejected in their own way, on the stream: `calls.rs` tests them separately.
+/// The Watch method. It reports rejections within the stream, so `calls.rs` tests it separately.
 pub const WATCH: &str = "etcdserverpb.Watch/Watch";
 
 /// The users that may call a method.
@@ -17,20 +17,20 @@ pub enum AllowedUsers {
     Everybody,
     /// Any user.
     Users,
-    /// Users with the role root.
+    /// Users with the root role.
     Root,
 }
 
 /// The form of a method's errors.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ErrorStyle {
-    /// With a code, as in etcd's client.
+    /// A status code and message, as defined by etcd's client.
     Clients,
-    /// The client's text without a code, as from locks and elections.
+    /// The same message without a specific code, as returned by the Lock and Election services.
     Uncoded,
 }
 
-/// A method with a request.
+/// A method and a sample request for it.
 #[derive(Clone)]
 pub struct Case {
     /// `package.Service/Method`.
@@ -38,7 +38,7 @@ pub struct Case {
     pub request: Vec<u8>,
     pub open: AllowedUsers,
     pub words: ErrorStyle,
-    /// The expected error for users that may call it, when it is not a success.
+    /// The error that authorized users are expected to get, if any.
     pub comes_to: Option<&'static str>,
 }
 
@@ -169,7 +169,7 @@ fn kv() -> Vec<Case> {
     ]
 }
 
-/// Leases, and the keys on them.
+/// Returns the cases for leases and their attached keys.
 fn leases() -> Vec<Case> {
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 5 };
     let keep = pb::LeaseKeepAliveRequest { id: 5 };
@@ -247,7 +247,7 @@ fn maintenance() -> Vec<Case> {
     ]
 }
 
-/// Almadia's own methods.
+/// Returns the cases for Almadia-specific methods.
 fn own() -> Vec<Case> {
     let admin = |method, open| case(method, &pb::StatusRequest {}, open);
     let disabled = "fault injection is not enabled on this member; start it with --enable-fault-injection (do not use it in production)";
@@ -273,7 +273,7 @@ fn own() -> Vec<Case> {
     ]
 }
 
-/// Methods that clients call before a login.
+/// Returns the cases for methods that clients call before logging in.
 fn open() -> Vec<Case> {
     let health = grpc_health_v1::HealthCheckRequest::default();
     let question = grpc_reflection_v1::server_reflection_request::MessageRequest::ListServices(String::new());

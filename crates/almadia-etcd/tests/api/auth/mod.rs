@@ -35,7 +35,7 @@ fn config() -> Config {
     }
 }
 
-/// The result of a call: the message, or code and text.
+/// The response to a call, or its error code and message.
 type CallResult<M> = Result<M, (Code, String)>;
 
 /// A connection, and the token that it sends.
@@ -61,7 +61,7 @@ impl Client {
         }
     }
 
-    /// Calls a method, given as `Service/Method` of etcd.
+    /// Calls an etcd method, given as `Service/Method`.
     async fn call<M: Message + Default>(&self, method: &str, request: &impl Message) -> CallResult<M> {
         let mut client = Grpc::new(self.channel.clone());
         client.ready().await.expect("the server takes connections");
@@ -172,7 +172,7 @@ impl Client {
     }
 }
 
-/// A served store with root and `ann`, which may read and write [a, c); auth is enabled.
+/// A server with auth enabled and two users: root, and `ann` with read-write access to [a, c).
 struct AuthFixture {
     server: TestServer,
     /// A client without a token.
@@ -223,7 +223,7 @@ fn is_refused<M: std::fmt::Debug>(found: CallResult<M>, (code, text): (Code, &st
     assert_eq!((found_code, found_text.as_str()), (code, text));
 }
 
-/// Returns a cluster with simple tokens that are valid for this long.
+/// Returns a configuration that uses simple tokens with the given TTL.
 fn with_ttl(ttl: Duration) -> Config {
     let mut config = config();
     config.auth.tokens = TokenKind::Simple { ttl };

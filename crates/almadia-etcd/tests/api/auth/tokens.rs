@@ -172,7 +172,7 @@ async fn permissions_hold_during_concurrent_auth_changes() {
     );
 }
 
-/// Logins hash on threads of their own: while many wait for expensive hashes, reads and writes are answered.
+/// Passwords are hashed on dedicated threads, so reads and writes are served while many logins are queued.
 #[tokio::test]
 async fn logins_do_not_block_other_requests() {
     let mut costly = config();

@@ -14,7 +14,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{Method, Request, Uri};
 use tonic::codegen::{Body as _, Service};
 
-/// Paths, each with its message.
+/// Gateway paths and their request message types.
 const PATHS: [(&str, &str); 16] = [
     ("kv/range", "etcdserverpb.RangeRequest"),
     ("kv/put", "etcdserverpb.PutRequest"),
@@ -130,7 +130,7 @@ fn draw(protocol: &Protocol, pool: &DescriptorPool, rng: &mut TestRng) -> (Strin
     (String::from_utf8_lossy(&path).into_owned(), body)
 }
 
-/// The message in one of the forms that clients send.
+/// Writes the message as JSON, in a randomly chosen form that clients use.
 fn write(message: &DynamicMessage, rng: &mut TestRng, into: &mut Vec<u8>) {
     let options = SerializeOptions::new()
         .use_proto_field_name(rng.below(2) == 0)
@@ -158,7 +158,7 @@ fn damage(bytes: &mut Vec<u8>, pieces: &[&str], rng: &mut TestRng) {
     }
 }
 
-/// Returns whether the request succeeded. An error must be complete: a status, and JSON with the reason.
+/// Returns whether the request succeeded. An error must have an HTTP status and a JSON body with the reason.
 async fn call(edge: &mut FakeApi, path: &str, body: &[u8]) -> bool {
     // An invalid URI cannot come from a connection.
     let Ok(uri) = path.parse::<Uri>() else {

@@ -1,4 +1,4 @@
-//! Generates random messages from the protocol files.
+//! Generates random messages from the proto files.
 //!
 //! Most are well formed, with a mix of typical and boundary values. Some are corrupted.
 
@@ -53,7 +53,7 @@ const NUMBERS: [i64; 19] = [
     9_000_000_001,
 ];
 
-/// Few keys, so that requests conflict, and unusual ones.
+/// A small set of keys, so that requests conflict. Includes edge cases.
 const KEYS: [&[u8]; 15] = [
     b"",
     b"\0",
@@ -84,17 +84,17 @@ struct Field {
     number: u64,
     kind: i32,
     is_repeated: bool,
-    /// The name of its message.
+    /// The name of the field's message type.
     message: String,
 }
 
-/// The content of the protocol files.
+/// The methods and messages defined in the proto files.
 pub struct Protocol {
     messages: BTreeMap<String, Vec<Field>>,
     methods: BTreeMap<String, Vec<Method>>,
 }
 
-/// Returns the descriptors of all protocol files.
+/// Returns the descriptors of all proto files.
 pub fn pool() -> DescriptorPool {
     let mut pool = DescriptorPool::new();
     for file in almadia_proto::descriptors::FILES {

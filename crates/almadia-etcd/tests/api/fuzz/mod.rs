@@ -1,10 +1,10 @@
 //! Sends random requests to every method: none may cause a panic or hang.
 //!
-//! The requests are generated from the protocol files.
+//! The requests are generated from the proto files.
 //!
-//! There is one target for each service over a store without a cluster, and another one over a real member on a disk in memory for each
-//! service with calls that reach the member. Each runs for `ALMADIA_FUZZ_SECONDS` (1 by default; CI: 8, long runs more) with the seed
-//! `ALMADIA_FUZZ_SEED` (from the clock by default; printed with each finding).
+//! Each service has a fuzz target backed by a standalone store. Services that call into the member have a second target
+//! backed by a real member with an in-memory disk. Each runs for `ALMADIA_FUZZ_SECONDS` (default 1, 8 in CI) with the
+//! seed `ALMADIA_FUZZ_SEED` (from the clock by default; printed with each finding).
 
 mod gateway;
 mod generate;
@@ -33,7 +33,7 @@ const MESSAGES_MAX: u64 = 8;
 /// Maximum number of responses read per stream.
 const ANSWERS_MAX: usize = 16;
 
-/// A call that waits for others (a lock, a watch) is cancelled after this time; the clock of the tests is paused, so it takes no real time.
+/// Timeout after which a blocking call (a lock or a watch) is cancelled. The test clock is paused, so it is instant.
 const PATIENCE: Duration = Duration::from_millis(200);
 
 /// The message of a panic on any task.
@@ -56,7 +56,7 @@ fn listen_for_panics() {
     });
 }
 
-/// Releases the lock before it returns, because the hook locks it again when the caller panics.
+/// Takes the recorded panic message. Releases the lock first, because the panic hook needs it if the caller panics.
 fn take_panic() -> Option<String> {
     PANIC.lock().unwrap().take()
 }
@@ -70,7 +70,7 @@ fn number_from(variable: &str) -> Option<u64> {
 enum FuzzBackend {
     /// A bare store, which responds immediately.
     FakeBackend,
-    /// A member that is a cluster of its own; requests may add peers that do not exist, or remove it.
+    /// A single-member cluster. Requests may add nonexistent peers or remove the member.
     Member,
 }
 
@@ -90,7 +90,7 @@ struct Attack {
 }
 
 impl Attack {
-    /// Sends one store's worth of requests to the backend.
+    /// Sends one batch of `REQUESTS_PER_STORE` requests to the backend.
     async fn on(&mut self, edge: impl Api) {
         for _ in 0..REQUESTS_PER_STORE {
             let method = &self.methods[self.rng.below(self.methods.len() as u64) as usize];
@@ -167,7 +167,7 @@ fn messages_for(protocol: &Protocol, method: &Method, rng: &mut TestRng) -> Vec<
         .collect()
 }
 
-/// Returns whether the call succeeded; any other response is fine.
+/// Returns whether the call succeeded. Error responses are acceptable.
 async fn call(edge: &impl Api, method: &Method, messages: &[Bytes]) -> bool {
     let path = PathAndQuery::try_from(method.path.as_str()).unwrap();
     let mut client = Grpc::new(edge.clone());

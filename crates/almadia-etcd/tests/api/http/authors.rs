@@ -26,7 +26,7 @@ async fn every_write_records_client_address() {
 }
 
 #[tokio::test]
-async fn every_write_over_quota_names_prefix() {
+async fn quota_error_includes_prefix_for_every_write_method() {
     let server = TestServer::new().await;
     server.backend.begin_history(1000);
     let mut quota = Quota::default();

@@ -58,7 +58,7 @@ pub struct StreamingResponse {
     pub status: u16,
     pub headers: Vec<(String, String)>,
     stream: BufReader<TcpStream>,
-    /// The rest of a body with a length; `None` for a chunked one.
+    /// Remaining content length, or `None` for a chunked body.
     left: Option<usize>,
     is_over: bool,
 }

@@ -154,7 +154,7 @@ async fn files_are_gzipped_if_accepted() {
     assert_eq!(unpacked, plain.body);
 }
 
-/// `--enable-console=false`.
+/// Covers `--enable-console=false`.
 #[tokio::test]
 async fn console_can_be_disabled() {
     let server = TestServer::with(Config {
@@ -174,7 +174,7 @@ async fn console_can_be_disabled() {
     assert_eq!(get(server.address, "/health").await.status, 200);
 }
 
-/// Server-sent events, read as they come.
+/// An incremental reader of server-sent events.
 struct Events {
     talk: StreamingResponse,
     text: String,
@@ -257,7 +257,7 @@ async fn stream_reports_cluster_state() {
     server.stop().await;
 }
 
-/// Latencies cover only the last seconds; without requests there are none.
+/// Latencies cover only the last few seconds, and are absent if there were no requests.
 #[tokio::test]
 async fn stream_reports_request_latency() {
     let server = TestServer::new().await;
@@ -351,7 +351,7 @@ async fn slow_log_is_disabled_without_threshold() {
     );
 }
 
-/// Without a subscriber nothing is computed. All subscribers share one cluster monitor, which ends with the last of them.
+/// All subscribers share one cluster monitor, which starts with the first subscriber and stops with the last.
 #[tokio::test]
 async fn monitor_runs_only_while_subscribed() {
     let server = TestServer::new().await;
@@ -418,7 +418,7 @@ async fn stream_ends_on_shutdown() {
     .expect("the server does not wait for subscribers");
 }
 
-/// Enables auth with root, a user that may read one key, and another user with the role root; returns their tokens.
+/// Enables auth with root, a user that may read one key, and another user with the root role; returns their tokens.
 pub async fn enable_auth(at: SocketAddr) -> [String; 3] {
     for (path, body) in [
         ("auth/user/add", r#"{"name":"root","password":"r"}"#),
@@ -451,7 +451,7 @@ pub async fn enable_auth(at: SocketAddr) -> [String; 3] {
 }
 
 #[tokio::test]
-async fn data_requires_root_when_auth_is_enabled() {
+async fn console_data_requires_root_when_auth_is_enabled() {
     let server = TestServer::new().await;
     let at = server.address;
     let [root, ann, bob] = enable_auth(at).await;

@@ -259,7 +259,7 @@ async fn host_whitelist_rejects_other_hosts() {
     assert!(health.body.contains("--host-whitelist"), "{}", health.body);
 }
 
-/// `--enable-grpc-gateway=false`.
+/// Covers `--enable-grpc-gateway=false`.
 #[tokio::test]
 async fn gateway_can_be_disabled() {
     let server = TestServer::with(Config {

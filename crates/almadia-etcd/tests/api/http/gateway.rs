@@ -15,7 +15,7 @@ fn header(revision: i64) -> Value {
     })
 }
 
-/// Names as in the protocol file, 64-bit numbers as strings, bytes in base64, empty fields left out.
+/// Responses use proto field names, strings for 64-bit integers and base64 for bytes, and omit empty fields.
 #[tokio::test]
 async fn kv_methods_use_protobuf_json_mapping() {
     let server = TestServer::new().await;
@@ -77,7 +77,7 @@ async fn legacy_prefixes_and_lease_paths_are_served() {
     assert_eq!(again.status, 404);
 }
 
-/// Path, JSON, HTTP status, code, text.
+/// Each case is a path, a JSON body, and the expected HTTP status, gRPC code and message.
 const REFUSED: &[(&str, &str, u16, i32, &str)] = &[
     ("kv/range", "{}", 400, 3, "etcdserver: key is not provided"),
     ("kv/range", "", 400, 3, "etcdserver: key is not provided"),
@@ -117,7 +117,7 @@ const REFUSED: &[(&str, &str, u16, i32, &str)] = &[
     ("", "{}", 404, 5, "Not Found"),
 ];
 
-/// Errors have the fields that clients of all gateways read, and etcd's status.
+/// Errors have the same HTTP status as in etcd, and the fields that clients of every gateway version expect.
 #[tokio::test]
 async fn errors_have_http_status_and_compatible_fields() {
     let server = TestServer::new().await;
@@ -197,7 +197,7 @@ async fn serves_lock_and_unlock() {
     assert_eq!(free["count"], json!(null));
 }
 
-/// A request that went through the log returns its position if the client asks for it, as with gRPC.
+/// As with gRPC, a write returns its log position if the client requests it.
 #[tokio::test]
 async fn log_position_is_returned_in_headers() {
     let server = TestServer::new().await;

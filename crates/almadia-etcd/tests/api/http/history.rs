@@ -24,7 +24,7 @@ async fn delete(at: SocketAddr) {
     assert_eq!(answer.status, 200, "{answer:?}");
 }
 
-/// Each change as its revision, and its version or `-` for a deletion.
+/// Formats each change as its revision and version, with `-` for a deletion.
 fn changes(answer: &HttpResponse) -> Vec<String> {
     assert_eq!(answer.status, 200, "{answer:?}");
     let json = answer.json();

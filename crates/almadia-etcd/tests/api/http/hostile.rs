@@ -19,7 +19,7 @@ async fn raw(at: SocketAddr, text: &str) -> String {
     }
 }
 
-/// CVE-2026-33186: paths that two layers interpret differently. Here a path is taken literally, or does not exist.
+/// CVE-2026-33186: paths that two layers interpret differently. Paths must be matched literally.
 #[tokio::test]
 async fn non_canonical_paths_are_not_routed() {
     let server = TestServer::new().await;
@@ -79,7 +79,7 @@ async fn form_post_is_not_treated_as_grpc() {
     assert_eq!(proposals, 0, "none of it reached the store");
 }
 
-/// The limit for a request is the same with gRPC and JSON; a larger one is rejected while it arrives.
+/// gRPC and JSON requests have the same size limit. An oversized request is rejected before it is fully received.
 #[tokio::test]
 async fn oversized_json_request_is_rejected() {
     let server = TestServer::with(Config {

@@ -150,8 +150,8 @@ async fn an_edge_with_users() -> FakeApi {
     edge
 }
 
-/// CVE-2018-16886: etcd's gateway connected to its own server with the server's certificate, so its clients became the user of that name.
-/// Here the user is always the one that the client's own connection has proved.
+/// CVE-2018-16886: etcd's gateway connected to its own server with the server's certificate, so its clients were
+/// authenticated as that certificate's user. Here the identity always comes from the client's own connection.
 #[tokio::test]
 async fn gateway_uses_identity_of_client_connection() {
     let mut edge = an_edge_with_users().await;
@@ -195,8 +195,8 @@ async fn gateway_uses_identity_of_client_connection() {
     }
 }
 
-/// CVE-2020-15114: a gateway with itself among its endpoints sent requests to itself until it had no resources left. This gateway answers
-/// inside the process: here there is no socket at all that it could connect to.
+/// CVE-2020-15114: a gateway with itself among its endpoints sent requests to itself until it had no resources left.
+/// This gateway dispatches in-process, and the test provides no socket that it could connect to.
 #[tokio::test]
 async fn gateway_opens_no_connections() {
     let backend = FakeBackend::new();

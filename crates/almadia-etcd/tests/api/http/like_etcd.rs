@@ -1,7 +1,7 @@
 //! Compares HTTP responses with those of a real etcd.
 //!
-//! Status and JSON must be the same, except for ids, terms and what differs between etcd's gateways. Runs when `ALMADIA_ETCD_BIN` names an
-//! etcd program.
+//! Status and JSON must be the same, except for IDs, terms and fields that vary between etcd releases. Runs when
+//! `ALMADIA_ETCD_BIN` names an etcd binary.
 
 use super::client::{HttpResponse, get, post};
 use crate::server::TestServer;
@@ -10,7 +10,7 @@ use crate::reference_etcd::{Etcd, KnownDifference, does, etcd_or_skip};
 use serde_json::Value;
 use std::net::SocketAddr;
 
-/// Requests by path and body, in this order.
+/// The path and body of each request, in the order sent.
 const SCRIPT: &[(&str, &str)] = &[
     ("kv/range", r#"{"key":"Zm9v"}"#),
     ("kv/put", r#"{"key":"Zm9v","value":"YmFy"}"#),

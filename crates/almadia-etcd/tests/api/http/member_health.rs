@@ -1,4 +1,4 @@
-//! Tests how a member's health shows in probes and in its status.
+//! Tests how a member's health is reported in probes and in its status.
 
 use super::client::get;
 use crate::server::TestServer;
@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::transport::Channel;
 
-/// Returns a member whose disk is slow and nearly full. `problem` says whether a majority does better.
+/// Returns a member whose disk is slow and nearly full. `problem` is set if a majority of members is healthier.
 async fn slow_member(problem: Option<HealthProblem>) -> TestServer {
     let mut health = Health::default();
     health.unsynced_age = Duration::from_millis(2500);
@@ -86,9 +86,9 @@ async fn stalled_or_full_disk_fails_readiness_but_not_liveness() {
     }
 }
 
-/// A Service must keep its endpoints when all members are equally slow, and one that is only short of capacity still serves.
+/// A Kubernetes Service must keep its endpoints if all members are equally slow, or if one is merely low on capacity.
 #[tokio::test]
-async fn other_conditions_leave_member_ready() {
+async fn non_critical_conditions_do_not_fail_readiness() {
     for problem in [
         None,
         Some(HealthProblem::LowOnSpace),

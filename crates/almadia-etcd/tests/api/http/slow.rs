@@ -88,7 +88,7 @@ async fn password_time_is_not_reported_as_reading() {
     assert!(metric(at, &headers, "almadia_slow_requests_total{part=\"password\"} ").await >= 3.0);
 }
 
-/// bcrypt is slow on purpose.
+/// bcrypt is slow by design.
 #[tokio::test]
 async fn bcrypt_time_does_not_count_towards_threshold() {
     let threshold = Duration::from_millis(10);
@@ -110,7 +110,7 @@ async fn bcrypt_time_does_not_count_towards_threshold() {
     assert!(slow < 3.0, "all three hashes were counted");
 }
 
-/// Changes of the cluster wait for other members, not for a read.
+/// Cluster changes wait for other members, which must not be reported as read time.
 #[tokio::test]
 async fn cluster_changes_are_reported_as_separate_cause() {
     let server = server().await;
@@ -140,7 +140,7 @@ async fn cluster_changes_are_reported_as_separate_cause() {
     }
 }
 
-/// The status of a member that has just started waits for it to catch up.
+/// A Status request to a newly started member waits for the member to catch up.
 #[tokio::test]
 async fn waiting_to_catch_up_is_not_reported_as_reading() {
     let server = server().await;
@@ -158,7 +158,7 @@ async fn waiting_to_catch_up_is_not_reported_as_reading() {
     assert!(micros(&request, "queue") > micros(&request, "read"), "{request}");
 }
 
-/// The same applies to waiting for a physical compaction.
+/// Also covers waiting for a physical compaction.
 #[tokio::test]
 async fn lock_and_election_waits_are_not_slow() {
     let server = server().await;

@@ -268,7 +268,7 @@ async fn observe_waits_for_first_leader() {
     assert_eq!(last, "observed: e/5=a, created 2, changed 2, lease 5, revision 2");
 }
 
-/// Unlike etcd, which reports success for such a campaign: two candidates would believe that they lead.
+/// etcd reports success in this case, which lets two candidates both believe that they are the leader.
 #[tokio::test]
 async fn campaign_fails_if_lease_ends_while_waiting() {
     let server = TestServer::new().await;

@@ -160,7 +160,7 @@ async fn keep_alive_responds_to_each_request_in_order() {
     .await;
 }
 
-/// Sends more requests than may wait for the leader at a time.
+/// Sends more requests than the limit on pending renewals.
 #[tokio::test]
 async fn keep_alive_handles_many_pipelined_requests() {
     let server = TestServer::new().await;

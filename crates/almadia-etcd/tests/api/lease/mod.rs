@@ -130,7 +130,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Runs a scenario here, and on etcd if there is one.
+/// Runs a scenario against Almadia, and against etcd if available.
 async fn play(test: &str, scenario: impl AsyncFn(&mut Stage), expected: &[&str]) {
     let server = TestServer::new().await;
     let mut ours = Stage::new(server.channel().await);

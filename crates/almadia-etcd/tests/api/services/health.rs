@@ -27,7 +27,7 @@ async fn liveness_needs_no_leader() {
     assert_eq!(watch.message().await.unwrap(), Some(checked));
 }
 
-/// Under the empty name, a member serves while it knows a leader. gRPC services have no names of their own, as in etcd.
+/// The empty service name is SERVING while a leader is known. As in etcd, there is no per-service status.
 #[tokio::test]
 async fn health_is_serving_only_with_leader() {
     let server = TestServer::new().await;

@@ -60,7 +60,7 @@ impl TestServer {
         Ok(responses)
     }
 
-    /// Returns a following stream that has received its first response.
+    /// Opens a stream in follow mode and waits for its first response.
     async fn follow(&self) -> Stream {
         let request = message!(pb::ChangesRequest {
             follow: true,
@@ -273,7 +273,7 @@ async fn requested_event_is_never_skipped() {
 
 /// The test and the server share one thread, so the stream cannot run between the put and the compaction.
 #[tokio::test]
-async fn compaction_does_not_interrupt_following_stream() {
+async fn compaction_does_not_interrupt_follow_stream() {
     let server = TestServer::with_history().await;
     let mut stream = server.follow().await;
     for value in ["a", "b", "c"] {
@@ -301,7 +301,7 @@ async fn idle_stream_time_advances_only_through_log() {
 }
 
 #[tokio::test]
-async fn following_stream_ends_on_member_that_cannot_serve_it() {
+async fn follow_stream_ends_when_member_is_unavailable() {
     let check = async |change: fn(&mut BackendFaults), expected: ApiError| {
         let config = Config {
             leaderless_max: Duration::from_millis(50),

@@ -129,7 +129,7 @@ async fn sort_target_applies_without_sort_order() {
     }
 }
 
-/// Keys with small values, of which a chunk holds many, and large ones, on a server that accepts requests of 16 KiB.
+/// Returns a server with a 16 KiB request limit that stores both small and large values.
 async fn small_and_large() -> TestServer {
     let config = Config {
         request_bytes_max: 16 * 1024,
@@ -145,7 +145,7 @@ async fn small_and_large() -> TestServer {
     server
 }
 
-/// Chunks grow to the size of the largest request, and none is longer than two of them.
+/// Chunks grow to the maximum request size, and never exceed twice that size.
 #[tokio::test]
 async fn chunk_size_approaches_request_limit() {
     let server = small_and_large().await;
@@ -159,7 +159,7 @@ async fn chunk_size_approaches_request_limit() {
     assert_eq!(pieces.last().expect("there are some").count, 300);
 }
 
-/// All chunks are of the revision of the first one, whatever is written between two of them.
+/// All chunks are read at the revision of the first, regardless of writes in between.
 #[tokio::test]
 async fn concurrent_writes_are_not_visible() {
     let server = small_and_large().await;
@@ -252,7 +252,7 @@ async fn rejects_unsupported_and_malformed_requests() {
     }
 }
 
-/// Long values after many short ones: how many keys fit into a message is known only after reading them.
+/// Large values follow many small ones. The number of keys that fit in a chunk is known only after reading them.
 #[tokio::test]
 async fn chunk_size_is_bounded_when_values_grow() {
     let server = TestServer::new().await;

@@ -1,4 +1,4 @@
-//! Tests that clients without protocol files can list and describe the services.
+//! Tests that clients without proto files can list and describe the services.
 
 use super::*;
 use almadia_etcd::proto::grpc_reflection_v1::{self as pb, server_reflection_client::ServerReflectionClient};
@@ -75,7 +75,7 @@ pub async fn served_methods(server: &TestServer) -> BTreeSet<String> {
     methods
 }
 
-/// Every listed service can be described, with everything that its messages need.
+/// Reflection returns the descriptor of every listed service, with all of its dependencies.
 #[tokio::test]
 async fn every_service_can_be_described() {
     let server = TestServer::new().await;

@@ -1,4 +1,4 @@
-//! Tests how clients create and cancel watches: ids, errors, cancels.
+//! Tests watch creation and cancellation, including IDs and errors.
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Reads until there are this many events.
+/// Reads responses until `count` events have arrived.
 async fn gather(client: &mut Client, count: usize) -> Vec<String> {
     let mut seen = Vec::new();
     while seen.len() < count {
@@ -119,7 +119,7 @@ async fn filters_drop_matching_events() {
     client.says_nothing().await;
 }
 
-/// Until then the watch receives neither events nor progress notifications.
+/// Before its start revision, the watch receives neither events nor progress notifications.
 #[tokio::test]
 async fn watch_waits_for_future_revision() {
     let server = TestServer::new().await;
@@ -172,7 +172,7 @@ async fn watch_below_compacted_revision_is_cancelled() {
     assert_eq!((again.watch_id, again.canceled), (0, true));
 }
 
-/// This includes deletions, regardless of later compactions.
+/// Deletions at that revision are delivered too, regardless of later compactions.
 #[tokio::test]
 async fn watch_can_start_at_compacted_revision() {
     let server = TestServer::new().await;

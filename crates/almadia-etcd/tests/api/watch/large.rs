@@ -9,7 +9,7 @@ fn value(number: usize) -> String {
     format!("{number:03}").repeat(number * number + 1)
 }
 
-/// One deletion of 3.3 MB reaches live and late watchers as one response, or as fragments, and nothing overtakes it.
+/// A 3.3 MB deletion reaches synced and unsynced watchers as one response or as fragments, before any later response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_revision_is_split_only_into_fragments() {
     let server = TestServer::new().await;

@@ -1,7 +1,7 @@
 //! Compares watch streams with those of a real etcd, step by step.
 //!
-//! Every answer must be the same message, except for ids and terms. Runs when the environment variable `ALMADIA_ETCD_BIN` names an etcd
-//! program.
+//! Responses must be identical, except for IDs and terms. Runs when the environment variable `ALMADIA_ETCD_BIN` names
+//! an etcd binary.
 
 use super::*;
 use crate::reference_etcd::{self, Etcd};
@@ -39,7 +39,7 @@ fn put(key: &'static str, value: &str) -> Step {
     Step::Put(key, value.to_owned())
 }
 
-/// A stream with its store.
+/// A server under test and a watch stream to it.
 pub(super) struct Side {
     kv: KvClient<Channel>,
     client: Client,

@@ -1,4 +1,4 @@
-//! Tests progress notifications: on request, and on quiet watches.
+//! Tests requested and periodic progress notifications.
 
 use super::*;
 use almadia_etcd::Config;

@@ -1,7 +1,7 @@
 //! Compares random watches with those of a real etcd during writes and compactions.
 //!
-//! Each watch must receive the same events from both. Runs when `ALMADIA_ETCD_BIN` names an etcd program; `ALMADIA_ETCD_SEED` sets the
-//! first seed.
+//! Each watch must receive the same events from both. Runs when `ALMADIA_ETCD_BIN` names an etcd binary;
+//! `ALMADIA_ETCD_SEED` sets the first seed.
 
 use super::like_etcd::{Side, Step, bare};
 use super::*;
@@ -10,7 +10,7 @@ use almadia_etcd::Backend;
 use almadia_test_support::TestRng;
 use std::collections::BTreeMap;
 
-/// Requests on the stream, each after some writes.
+/// Number of rounds. Each performs some writes and then sends a request on the watch stream.
 const ROUNDS: u64 = 40;
 
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
@@ -87,7 +87,7 @@ fn draw_question(random: &mut TestRng, revision: i64) -> RequestUnion {
     }
 }
 
-/// Runs one scenario on a new store of each side.
+/// Runs one scenario against fresh Almadia and etcd servers.
 async fn course(program: &str, seed: u64) {
     let etcd = Etcd::start(program).await;
     drop(etcd.connect().await);

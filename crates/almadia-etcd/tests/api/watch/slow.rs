@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Hundreds of watches with previous values on one stream that is read only at the end: no event is missing, none comes twice.
+/// Uses hundreds of `prev_kv` watches on a stream that is read only at the end. No event may be lost or duplicated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_reader_receives_every_event_once() {
     const WATCHES: usize = 300;
@@ -34,7 +34,7 @@ async fn slow_reader_receives_every_event_once() {
     client.says_nothing().await;
 }
 
-/// A watch from the first revision over more history than one slice holds receives all of it during other writes.
+/// A watch from the first revision receives a history that spans several batches, despite concurrent writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_watch_receives_full_history() {
     let server = TestServer::new().await;

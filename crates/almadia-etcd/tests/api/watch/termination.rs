@@ -1,4 +1,4 @@
-//! Tests how streams end: without a leader, at a stop, after a disconnect.
+//! Tests stream termination on leader loss, shutdown and client disconnect.
 
 use super::*;
 use almadia_etcd::Config;
@@ -44,8 +44,8 @@ async fn streams_requiring_leader_end_without_one() {
         .expect("there is a leader again");
 }
 
-/// A member in quarantine sends no more events: its streams end with an error that makes clients use another member, and it accepts no new
-/// ones until it is repaired.
+/// A member in quarantine sends no more events: its streams end with an error that makes clients use another member,
+/// and it accepts no new ones until it is repaired.
 #[tokio::test]
 async fn quarantined_member_ends_streams() {
     let server = TestServer::new().await;
@@ -71,8 +71,8 @@ async fn quarantined_member_ends_streams() {
     assert_eq!(shorts(&client.next().await), ["k=v@2"]);
 }
 
-/// After a client has closed its side, it receives events until its last watch is cancelled; then its stream ends. jetcd closes a watch by
-/// cancelling it and closing its side, and never cancels the stream: such streams would fill the connection.
+/// A half-closed stream receives events until its last watch is cancelled, and then ends. jetcd cancels the watch and
+/// half-closes the stream but never cancels it, so such streams would otherwise accumulate.
 #[tokio::test]
 async fn half_closed_stream_ends_with_its_last_watch() {
     let server = TestServer::new().await;
@@ -129,7 +129,7 @@ async fn streams_survive_brief_leader_loss() {
     assert_eq!(shorts(&client.next().await), ["k=v@2"]);
 }
 
-/// A normal stop does not wait for streams that would never end.
+/// Graceful shutdown does not wait for open-ended streams.
 #[tokio::test]
 async fn shutdown_ends_streams() {
     let server = TestServer::new().await;

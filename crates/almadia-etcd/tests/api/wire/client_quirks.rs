@@ -1,4 +1,4 @@
-//! Tests the transports of real clients: versions, pings, unusual authorities, compressed messages.
+//! Tests transport behaviours of real clients: version headers, pings, unusual authorities and compression.
 
 use super::*;
 use crate::wire::connections::{metric, metrics};
@@ -75,8 +75,8 @@ async fn pings_are_acknowledged_without_limit() {
     wire.hear_kind(DATA).await.expect("it is still served");
 }
 
-/// The values that clients send as the authority, accepted as in etcd: a name, an address, several hosts of one target, a unix path, and
-/// the value of clientv3 3.5.0.
+/// Covers the authorities that clients send and etcd accepts: a host name, an address, a list of hosts, a Unix socket
+/// path, and the value sent by clientv3 3.5.0.
 #[tokio::test]
 async fn unusual_authorities_are_accepted() {
     let mut server = TestServer::new().await;
@@ -108,7 +108,7 @@ async fn unusual_authorities_are_accepted() {
     }
 }
 
-/// A list of hosts matches none of them, and a `host` header cannot override it.
+/// An authority that lists several hosts matches no whitelist entry, and a `host` header cannot override it.
 #[tokio::test]
 async fn multi_host_authority_never_matches_whitelist() {
     let server = TestServer::with(almadia_etcd::Config {
@@ -155,7 +155,7 @@ async fn gzip_requests_are_accepted() {
     assert_eq!(found.kvs[0].value.len(), 100_000);
 }
 
-/// A few kilobytes that decompress to a gigabyte, and bytes that do not decompress.
+/// Covers a decompression bomb (a few kilobytes that expand to a gigabyte) and invalid gzip data.
 #[tokio::test]
 async fn decompression_is_bounded() {
     let server = TestServer::new().await;

@@ -240,7 +240,7 @@ async fn server_advertises_max_concurrent_streams() {
     assert_eq!(streams.expect("it says so")[2..], 100_000u32.to_be_bytes());
 }
 
-/// A client in Java opens a stream for each watch, all on one connection: etcd has no limit for them.
+/// The Java client opens one stream per watch on a single connection, and etcd does not limit their number.
 #[tokio::test]
 async fn connection_supports_ten_thousand_watch_streams() {
     const STREAMS: u32 = 10_000;
@@ -367,7 +367,7 @@ async fn request_limit_applies_across_connections() {
     while server.kv.put(put_request("k", "v")).await.is_err() {}
 }
 
-/// Metrics show how many requests are in flight, on all connections and on the busiest.
+/// Metrics report the total number of in-flight requests and the maximum per connection.
 #[tokio::test]
 async fn in_flight_requests_are_counted() {
     let server = TestServer::new().await;
@@ -391,7 +391,7 @@ async fn in_flight_requests_are_counted() {
     );
 }
 
-/// Requests that a client may cancel per second, and at once.
+/// The rate limit and burst allowance for cancellations.
 const GIVEN_UP_PER_SECOND: u32 = 1;
 const GIVEN_UP_AT_ONCE: u32 = 9;
 
@@ -409,8 +409,8 @@ async fn give_up(server: &TestServer, wire: &mut Wire, stream: u32) -> bool {
     metric(server, CANCELLED).await == 0.0
 }
 
-/// The deadlines of many requests often pass at the same moment, or the client cancels requests before the server has read them. Neither
-/// disturbs other requests on the connection.
+/// The deadlines of many requests often pass at the same moment, or the client cancels requests before the server has
+/// read them. Neither disturbs other requests on the connection.
 #[tokio::test]
 async fn burst_of_cancellations_does_not_affect_other_requests() {
     const TOGETHER: u32 = 1_500;
@@ -510,10 +510,10 @@ async fn rapid_reset_closes_only_offending_connection() {
     server.must_put("k", "v").await;
 }
 
-/// `:status` by its number in HPACK's table, and "431" in Huffman's code (RFC 7541, appendices A and B).
+/// HPACK encoding of `:status: 431`, with an indexed name and a Huffman-coded value (RFC 7541, appendices A and B).
 const STATUS_431: [u8; 5] = [0x48, 0x83, 0x69, 0x90, 0xff];
 
-/// Headers above their limit end the request, and reserve no memory.
+/// Oversized headers fail the request without reserving memory.
 #[tokio::test]
 async fn oversized_headers_are_rejected() {
     let mut server = TestServer::new().await;

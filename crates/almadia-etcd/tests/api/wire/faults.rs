@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tonic::transport::Channel;
 
-/// Another member that the double knows.
+/// The ID of another member in the fake backend.
 const OTHER: u64 = 7;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 

@@ -1,4 +1,4 @@
-//! Tests a client that requests much and reads nothing, which no client library allows.
+//! Tests a raw client that sends many requests and never reads, unlike any client library.
 
 use super::*;
 use almadia_test_server::http2::{DATA, END_STREAM, HEADERS, Wire, greeting, header_block, payload, request};

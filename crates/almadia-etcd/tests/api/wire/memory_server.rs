@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream, duplex};
 use tokio::sync::mpsc;
 
-/// Creates a watch of the key `a`.
+/// A request that creates a watch on the key `a`.
 const WATCH: &str = r#"{"create_request":{"key":"YQ=="}}"#;
 
 pub type Client = BufReader<DuplexStream>;

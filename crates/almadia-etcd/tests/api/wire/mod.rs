@@ -39,7 +39,7 @@ fn refusal<T: std::fmt::Debug>(answer: Result<Response<T>, Status>) -> (Code, St
     (status.code(), status.message().to_owned())
 }
 
-/// Returns an error's code and text from the table.
+/// Returns the status code and message for an API error.
 fn of(fault: ApiError) -> (Code, String) {
     let (code, text) = fault.code_and_text();
     (code, text.to_owned())

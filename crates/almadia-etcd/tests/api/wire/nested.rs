@@ -1,4 +1,4 @@
-//! Tests transactions inside transactions, and two writes to one key.
+//! Tests nested transactions and duplicate writes to a key.
 
 use super::*;
 use pb::response_op::Response as OpResponse;

@@ -4,7 +4,7 @@ use super::*;
 use pb::range_request::{SortOrder, SortTarget};
 use std::sync::atomic::Ordering;
 
-/// Keys a to e: revisions 2 to 6, then b again (7) and d again (8, 9); values descend as keys ascend.
+/// Writes keys a to e (revisions 2 to 6), then updates b (7) and d (8, 9). Values descend as keys ascend.
 async fn five_keys() -> TestServer {
     let mut server = TestServer::new().await;
     for (key, value) in [

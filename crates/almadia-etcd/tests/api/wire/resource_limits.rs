@@ -26,7 +26,7 @@ async fn server(limits: Limits) -> (TestServer, Channel) {
     (server, channel)
 }
 
-/// Returns when a metric has the expected value.
+/// Waits until a metric has the expected value.
 async fn reaches(server: &TestServer, name: &str, expected: impl RangeBounds<f64>) {
     let reached = async { while !expected.contains(&metric(server, name).await) {} };
     let reached = tokio::time::timeout(Duration::from_secs(60), reached).await;
@@ -44,7 +44,7 @@ fn create(key: &str) -> pb::WatchRequest {
     }
 }
 
-/// Creates this many watches on a stream of its own; returns why any were rejected, and keeps the stream open.
+/// Creates `count` watches on a new stream. Returns the reasons for any rejections, and the open stream.
 async fn watch(channel: &Channel, count: usize) -> (Vec<String>, tonic::Streaming<pb::WatchResponse>) {
     let requests = tonic::codegen::tokio_stream::iter((0..count).map(|number| create(&number.to_string())));
     let mut answers = WatchClient::new(channel.clone())
@@ -108,8 +108,8 @@ async fn lease_count_is_limited() {
     leases.lease_grant(grant(3)).await.expect("there is room again");
 }
 
-/// A transaction's reads are in the log with its writes. Every member would have to collect the result, again after a restart; so it is
-/// rejected before.
+/// A transaction's reads are logged with its writes, so every member would have to build the result, and again on
+/// replay. It is therefore rejected before it is proposed.
 #[tokio::test]
 async fn txn_with_excessive_reads_is_rejected() {
     const KEYS: usize = 100;
@@ -170,7 +170,7 @@ async fn txn_with_excessive_reads_is_rejected() {
         .await;
 }
 
-/// Creates users with passwords equal to their names, "root" with its role; enables auth.
+/// Creates users whose passwords equal their names, grants "root" the root role, and enables auth.
 async fn enable_auth(channel: &Channel) {
     let mut auth = AuthClient::new(channel.clone());
     let root = pb::AuthUserAddRequest {
@@ -228,7 +228,7 @@ async fn failed_logins_are_rate_limited() {
     assert_eq!(metric(&server, "almadia_logins_refused_total").await, 2.0);
 }
 
-/// Starts this many large messages on one connection, none of them complete.
+/// Sends `count` incomplete large messages on one connection.
 async fn unfinished(wire: &mut Wire, count: u32, bytes: usize) {
     let block = header_block("/etcdserverpb.KV/Put", b"localhost", &[]);
     let message = payload(&put_request("k", &"v".repeat(1_500_000)));
@@ -258,7 +258,7 @@ async fn partial_messages_share_memory_limit() {
     while server.kv.put(whole.clone()).await.is_err() {}
 }
 
-/// Where auth is enabled, a client without a login may leave only one message unfinished on a connection.
+/// With auth enabled, an unauthenticated client may have only one partial message per connection.
 #[tokio::test]
 async fn unauthenticated_clients_have_lower_buffer_limit() {
     let mut config = Config::default();
@@ -281,7 +281,7 @@ async fn unauthenticated_clients_have_lower_buffer_limit() {
     );
 }
 
-/// An answer with many keys waits for its share of memory, is built off the request threads, and arrives in chunks, complete.
+/// A response with many keys waits for memory, is built off the request threads, and arrives intact in chunks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_responses_are_complete_for_every_method() {
     let (mut server, _channel) = server(Limits {
@@ -477,7 +477,7 @@ async fn large_json_lines_wait_for_memory() {
     reaches(&server, closed, 1.0..).await;
 }
 
-/// The same applies to the keys of one lease.
+/// Also covers listing the keys attached to a lease.
 #[tokio::test]
 async fn long_lease_lists_wait_for_memory() {
     const COUNT: i64 = 3000;

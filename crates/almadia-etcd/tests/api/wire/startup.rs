@@ -22,7 +22,7 @@ pub(super) fn accept(mut rx: mpsc::UnboundedReceiver<DuplexStream>) -> Connectio
     Box::pin(streams.map(|stream| Ok(Connection::new(Box::new(stream), None, None))))
 }
 
-/// A server whose member starts when the test decides.
+/// A server whose member is started explicitly by the test.
 struct StartingServer {
     connections: mpsc::UnboundedSender<DuplexStream>,
     start: oneshot::Sender<()>,
@@ -59,7 +59,7 @@ impl StartingServer {
         near
     }
 
-    /// Returns the whole response to a request of HTTP/1.
+    /// Sends an HTTP/1 request and returns the full response.
     async fn ask(&self, request: &str) -> String {
         let mut stream = self.connect(request.as_bytes()).await;
         let mut response = String::new();
@@ -150,7 +150,7 @@ async fn request_times_out_waiting_for_startup() {
     assert_eq!(began.elapsed().as_secs(), WAIT_MAX.as_secs());
 }
 
-/// A gRPC client sends its share of requests to every server that answers the preface, so this one must not answer yet.
+/// A gRPC client balances requests over all servers that answer the preface, so a starting member must not answer.
 #[tokio::test(start_paused = true)]
 async fn http2_handshake_is_delayed_until_startup() {
     let (edge, greeting) = (StartingServer::new(), greeting());

@@ -1,4 +1,4 @@
-//! Runs three real members in memory, with users, and a key on a lease.
+//! Runs an in-memory cluster of three real members, with users and a leased key.
 
 use super::routes::{Level, rpc};
 use super::transport::send;
@@ -25,7 +25,7 @@ pub struct Tokens {
     pub root: String,
     /// The token of a user whose only permission is for a key that no request uses.
     pub ordinary: String,
-    /// The token of `eve`, a user with the role root. [`Cluster::revoke`] invalidates it.
+    /// The token of `eve`, a user with the root role. [`Cluster::revoke`] invalidates it.
     pub revoked: String,
 }
 
@@ -85,7 +85,7 @@ impl Cluster {
         }
     }
 
-    /// Changes the password of `eve`. The role stays, so only a check of the token rejects the user.
+    /// Changes the password of `eve`. The user keeps the role, so only token validation can reject requests.
     pub async fn revoke(&self) {
         let change = UserChangePassword {
             name: "eve".into(),
@@ -133,7 +133,7 @@ impl Cluster {
         self.apply(Kind::Auth(AuthChange { kind: Some(kind) })).await;
     }
 
-    /// Returns when the followers that are connected have applied the command too.
+    /// Applies a command, and waits until all connected followers have applied it.
     async fn apply(&self, kind: Kind) {
         let command = Command {
             kind: Some(kind),

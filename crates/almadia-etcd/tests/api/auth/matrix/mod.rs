@@ -16,7 +16,7 @@ use transport::send;
 const DENIALS: [&str; 3] = ["permission denied", "user name is empty", "invalid auth token"];
 const UNAVAILABLE: [&str; 3] = ["no leader", "timed out", "catching up"];
 
-/// Whether the member must be able to decide.
+/// Whether the member must return an authorization decision, or may report that it is unavailable.
 #[derive(Clone, Copy, PartialEq)]
 enum Expect {
     Decisions,
@@ -30,7 +30,7 @@ enum MissedChange {
     Revocation,
 }
 
-/// Sends all requests at once, so that each meets the member in the same state.
+/// Sends all requests concurrently, so that they all see the same member state.
 async fn check(cluster: &Cluster, id: MemberId, tokens: &Tokens, routes: &[Route], expect: Expect) {
     let edge = &cluster.edge(id);
     let state = || {
@@ -191,7 +191,7 @@ async fn auth_is_enforced_during_snapshot_after_partition() {
     );
 }
 
-/// Recovery from a lost quorum needs the snapshot of such a member, also after its restart.
+/// Recovery from quorum loss needs a snapshot from a partitioned member, even after the member restarts.
 #[tokio::test(start_paused = true)]
 async fn partitioned_member_enforces_auth_and_serves_snapshots() {
     let (cluster, tokens) = protected().await;
@@ -219,7 +219,7 @@ async fn lagging_member_can_be_inspected_without_auth() {
     assert!(!member.has_recovered());
 }
 
-/// These are the requests that a joining member of an earlier release forwards.
+/// Sends the requests that a joining member of an earlier release would forward.
 #[tokio::test(start_paused = true)]
 async fn leader_authorizes_forwarded_membership_change() {
     let (cluster, _) = protected().await;
@@ -250,7 +250,7 @@ async fn leader_authorizes_forwarded_membership_change() {
     }
 }
 
-/// Such a leader never catches up, for example when all disks are full.
+/// A leader that cannot commit, for example because all disks are full, never catches up.
 #[tokio::test(start_paused = true)]
 async fn restarted_leader_that_cannot_commit_uses_last_auth_state() {
     let (cluster, tokens) = protected().await;

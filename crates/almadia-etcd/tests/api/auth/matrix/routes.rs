@@ -1,6 +1,6 @@
-//! Lists every RPC and HTTP route, with a request and the callers that it serves.
+//! Lists every RPC and HTTP route, with a sample request and its required privilege.
 //!
-//! The RPCs come from the protocol files and the HTTP paths from the source of the routers. One without an entry panics.
+//! RPCs are read from the proto files, and HTTP paths from the routers' source code. An unlisted route causes a panic.
 
 use crate::auth::methods::{self, AllowedUsers, WATCH};
 use almadia_etcd::proto::etcdserverpb as pb;
@@ -62,7 +62,7 @@ const PAGES: &[(&str, Level)] = &[
     ("/console/usage/quotas", Level::Root),
 ];
 
-/// The prefixes of single health checks, of the console's static files and of the gateway.
+/// Path prefixes of the individual health checks, the console's static files and the gateway.
 const PREFIXES: [&str; 6] = [
     "/livez/",
     "/readyz/",
@@ -132,7 +132,7 @@ fn rpcs() -> Vec<Route> {
     routes
 }
 
-/// In the gateway's table, the paths of a method follow its name.
+/// Extracts the gateway routes from the route table, in which each method name is followed by its paths.
 fn gateway(rpcs: &[Route]) -> Vec<Route> {
     let source = include_str!("../../../../src/http/routes.rs");
     let table = source

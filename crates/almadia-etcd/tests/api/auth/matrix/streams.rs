@@ -1,4 +1,4 @@
-//! Checks that open streams end with their permission, and hold no view.
+//! Tests that open streams end when permission is revoked, and hold no view.
 
 use super::DENIALS;
 use super::cluster::Cluster;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Streaming;
 
-/// The messages that were produced before the permission ended.
+/// Maximum number of messages that may already be buffered when permission is revoked.
 const BUFFERED_MAX: usize = 8;
 
 /// Starts a cluster with enough data that a range and a snapshot take many messages.
