@@ -50,7 +50,7 @@ const LOCK_REFUSALS: [&str; 6] = [
 ];
 
 /// The outcome of deleting a backup.
-pub enum Deletion {
+pub enum DeleteOutcome {
     /// The object no longer exists.
     Deleted,
     /// The object is under retention. Contains the store's reason.
@@ -272,10 +272,10 @@ impl Bucket {
         }
     }
 
-    pub(crate) async fn delete(&self, name: &str) -> Result<Deletion, CommandError> {
+    pub(crate) async fn delete(&self, name: &str) -> Result<DeleteOutcome, CommandError> {
         match self.store.delete(&self.key(name)).await {
             // Some stores answer a repeated request with 404.
-            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(Deletion::Deleted),
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(DeleteOutcome::Deleted),
             Err(error) => match reason(&error) {
                 // The store's message may repeat the object's path, which may have any of those words.
                 why if mentions(
@@ -283,7 +283,7 @@ impl Bucket {
                     &LOCK_REFUSALS,
                 ) =>
                 {
-                    Ok(Deletion::Locked(why))
+                    Ok(DeleteOutcome::Locked(why))
                 }
                 _ => Err(self.cannot("delete old backups in")(error)),
             },

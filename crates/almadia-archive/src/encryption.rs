@@ -77,7 +77,7 @@ pub enum EncryptingWriter<W> {
 
 /// A decryption error. Its message is worded to follow the file name.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UnlockError {
+pub(crate) enum DecryptionError {
     #[error("is encrypted: specify the file with its age private key with --identity")]
     NoIdentity,
     #[error("is encrypted to another key: no key in the --identity files matches its recipients")]
@@ -137,7 +137,7 @@ impl Recipients {
         if self.is_empty() {
             return Ok(parts);
         }
-        let mut out = self.encrypt(Parts(Vec::new()))?;
+        let mut out = self.encrypt(SegmentedBuffer(Vec::new()))?;
         parts.into_iter().try_for_each(|part| out.write_all(&part))?;
         Ok(out.finish()?.0)
     }
@@ -227,15 +227,15 @@ impl Identities {
     }
 
     /// Starts decryption, reading only the age header.
-    pub(crate) fn decrypt<R: Read>(&self, input: R) -> Result<StreamReader<R>, UnlockError> {
+    pub(crate) fn decrypt<R: Read>(&self, input: R) -> Result<StreamReader<R>, DecryptionError> {
         if self.is_empty() {
-            return Err(UnlockError::NoIdentity);
+            return Err(DecryptionError::NoIdentity);
         }
         let identities = self.0.iter().map(|key| key.as_ref() as &dyn age::Identity);
         let reader = Decryptor::new(input).and_then(|decryptor| decryptor.decrypt(identities));
         reader.map_err(|error| match error {
-            DecryptError::NoMatchingKeys => UnlockError::WrongIdentity,
-            _ => UnlockError::InvalidHeader,
+            DecryptError::NoMatchingKeys => DecryptionError::WrongIdentity,
+            _ => DecryptionError::InvalidHeader,
         })
     }
 
@@ -267,9 +267,9 @@ impl Identities {
 }
 
 /// A writer that collects its output in separate buffers to avoid one large allocation.
-struct Parts(Vec<Bytes>);
+struct SegmentedBuffer(Vec<Bytes>);
 
-impl Write for Parts {
+impl Write for SegmentedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.push(Bytes::copy_from_slice(bytes));
         Ok(bytes.len())

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use almadia_client::error::CommandError;
 
-pub use bucket::Deletion;
+pub use bucket::DeleteOutcome;
 
 /// Converts an I/O error on `path` to a command error.
 pub fn cannot_use(path: &Path) -> impl Fn(std::io::Error) -> CommandError {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use chrono::{NaiveDateTime, Utc};
 use tempfile::NamedTempFile;
 
-use crate::bucket::{Bucket, Deletion};
+use crate::bucket::{Bucket, DeleteOutcome};
 use crate::encryption::SUFFIX;
 use crate::{cannot_use, sync_directory};
 
@@ -169,10 +169,10 @@ impl BackupLocation {
     }
 
     /// Deletes a file. Succeeds if it does not exist.
-    pub async fn delete(&self, name: &str) -> Result<Deletion, CommandError> {
+    pub async fn delete(&self, name: &str) -> Result<DeleteOutcome, CommandError> {
         match self {
             Self::Directory(path) => {
-                if_found(fs::remove_file(path.join(name)), path).map(|_| Deletion::Deleted)
+                if_found(fs::remove_file(path.join(name)), path).map(|_| DeleteOutcome::Deleted)
             }
             Self::Bucket(bucket) => bucket.delete(name).await,
         }

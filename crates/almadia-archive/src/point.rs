@@ -25,7 +25,7 @@ pub struct PointArguments {
 
 /// A requested point in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum RequestedPoint {
     /// The state immediately after this revision.
     Revision(i64),
     /// A Unix timestamp in milliseconds.
@@ -36,23 +36,23 @@ pub enum Target {
 
 /// An invalid or ambiguous time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BadTime {
+pub struct TimeParseError {
     cause: String,
     /// A best guess used to find the nearest restorable point: the time interpreted as UTC, or the current time.
-    pub guess: Target,
+    pub guess: RequestedPoint,
 }
 
 impl PointArguments {
     /// The requested point; `None` if neither flag was given.
-    pub fn target(&self) -> Result<Option<Target>, BadTime> {
+    pub fn target(&self) -> Result<Option<RequestedPoint>, TimeParseError> {
         match (&self.to_time, self.to_revision) {
             (Some(text), _) => parse_time("--to-time", text).map(Some),
-            (None, revision) => Ok(revision.map(Target::Revision)),
+            (None, revision) => Ok(revision.map(RequestedPoint::Revision)),
         }
     }
 }
 
-impl Target {
+impl RequestedPoint {
     /// Returns the target's absolute time, or `None` for a revision.
     pub fn time_ms(self, now_ms: u64) -> Option<u64> {
         match self {
@@ -63,7 +63,7 @@ impl Target {
     }
 }
 
-impl BadTime {
+impl TimeParseError {
     /// Converts to a command error. `nearest` describes the nearest restorable point, if any.
     pub fn into_error(self, nearest: Option<String>) -> CommandError {
         CommandError::usage(match nearest {
@@ -102,20 +102,20 @@ pub fn revision(text: &str) -> Result<i64, &'static str> {
 }
 
 /// Parses the value of `flag` as a timestamp or an age.
-pub fn parse_time(flag: &str, given: &str) -> Result<Target, BadTime> {
+pub fn parse_time(flag: &str, given: &str) -> Result<RequestedPoint, TimeParseError> {
     let text = given.trim().trim_matches(['"', '\'']);
     if let Some(age_ms) = age_ms(text) {
         return match ambiguity(text) {
-            None => Ok(Target::Age(age_ms)),
-            Some(why) => Err(BadTime {
+            None => Ok(RequestedPoint::Age(age_ms)),
+            Some(why) => Err(TimeParseError {
                 cause: format!("{flag} '{given}' is not a valid time: {why}"),
-                guess: Target::Age(age_ms),
+                guess: RequestedPoint::Age(age_ms),
             }),
         };
     }
     let text = text.to_ascii_uppercase();
     // 0 would mean an unknown time.
-    let at = |time_ms: i64| Target::Time(time_ms.max(1).cast_unsigned());
+    let at = |time_ms: i64| RequestedPoint::Time(time_ms.max(1).cast_unsigned());
     if let Some(time_ms) = timestamp_ms(&text) {
         return Ok(at(time_ms));
     }
@@ -137,9 +137,9 @@ pub fn parse_time(flag: &str, given: &str) -> Result<Target, BadTime> {
                  1h30m or 2d"
             .to_owned(),
     };
-    Err(BadTime {
+    Err(TimeParseError {
         cause: format!("{flag} '{given}' {why}"),
-        guess: local.map_or(Target::Age(0), |time| at(time.timestamp_millis())),
+        guess: local.map_or(RequestedPoint::Age(0), |time| at(time.timestamp_millis())),
     })
 }
 
@@ -281,12 +281,15 @@ mod tests {
             ("Sun, 01 Mar 2026 10:30:00 +0100", 0),
             ("@1772357400.5", 500),
         ] {
-            let expected = Target::Time(HALF_PAST_NINE + extra_ms);
+            let expected = RequestedPoint::Time(HALF_PAST_NINE + extra_ms);
             assert_eq!(parse_time("--to-time", text), Ok(expected), "{text}");
         }
         let printed = format_time(HALF_PAST_NINE + 7);
         assert_eq!(printed, "2026-03-01T09:30:00.007Z");
-        assert_eq!(parse_time("", &printed), Ok(Target::Time(HALF_PAST_NINE + 7)));
+        assert_eq!(
+            parse_time("", &printed),
+            Ok(RequestedPoint::Time(HALF_PAST_NINE + 7))
+        );
         assert_eq!([format_time(0), format_time(u64::MAX)], ["unknown", "unknown"]);
     }
 
@@ -308,7 +311,11 @@ mod tests {
             ("0s", 0),
             ("now", 0),
         ] {
-            assert_eq!(parse_time("", text), Ok(Target::Age(seconds * 1000)), "{text}");
+            assert_eq!(
+                parse_time("", text),
+                Ok(RequestedPoint::Age(seconds * 1000)),
+                "{text}"
+            );
         }
     }
 
@@ -339,7 +346,7 @@ mod tests {
             assert!(bad.cause.contains(cause), "{bad:?}");
         }
         let bad = parse_time("--to-time", "2026-03-01T09:30:00").unwrap_err();
-        assert_eq!(bad.guess, Target::Time(HALF_PAST_NINE));
+        assert_eq!(bad.guess, RequestedPoint::Time(HALF_PAST_NINE));
         let error = bad.into_error(Some(format_point(7, 0))).to_string();
         assert!(
             error.ends_with("the nearest restorable point is revision 7"),

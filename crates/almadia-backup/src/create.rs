@@ -2,7 +2,7 @@
 
 use std::num::NonZeroUsize;
 
-use almadia_archive::Deletion;
+use almadia_archive::DeleteOutcome;
 use almadia_archive::archive::{self, Catalog};
 use almadia_archive::cannot_use;
 use almadia_archive::encryption::{Recipients, SUFFIX};
@@ -49,9 +49,9 @@ pub(crate) async fn run(
                 "backup {name} was stored, but removing old backups failed: {error}"
             ))
         })? {
-            Deletion::Deleted => deleted += 1,
+            DeleteOutcome::Deleted => deleted += 1,
             // Not a failure: a job that is repeated would only store more locked backups.
-            Deletion::Locked(why) => tell_line(&format!(
+            DeleteOutcome::Locked(why) => tell_line(&format!(
                 "almadia: old backup {place}/{old} is locked and was not deleted; a later run will try again: \
                  {why}"
             )),

@@ -1,6 +1,6 @@
 //! Lists and verifies the contents of a location: `almadia backup list` and `verify`.
 
-use almadia_archive::archive::{Archive, Interval, Transition};
+use almadia_archive::archive::{Archive, IntervalTransition, RestorableInterval};
 use almadia_archive::cannot_use;
 use almadia_archive::encryption::IdentityArguments;
 use almadia_archive::location::BackupLocation;
@@ -91,15 +91,15 @@ async fn verify_backup(place: &BackupLocation, identity: &IdentityArguments) -> 
     status::run(&status::StatusArguments { file })
 }
 
-fn intervals_table(intervals: &[Interval]) -> String {
-    let row = |(&Interval { first, last, bytes }, transition)| {
+fn intervals_table(intervals: &[RestorableInterval]) -> String {
+    let row = |(&RestorableInterval { first, last, bytes }, transition)| {
         let change = match transition {
-            Transition::First => None,
-            Transition::Settings => Some("other settings"),
-            Transition::Gap => Some("after a gap"),
-            Transition::Rollback => Some("after a rollback"),
-            Transition::Restore => Some("after a restore"),
-            Transition::OtherCluster => Some("another cluster"),
+            IntervalTransition::First => None,
+            IntervalTransition::Settings => Some("other settings"),
+            IntervalTransition::Gap => Some("after a gap"),
+            IntervalTransition::Rollback => Some("after a rollback"),
+            IntervalTransition::Restore => Some("after a restore"),
+            IntervalTransition::OtherCluster => Some("another cluster"),
         };
         let notes = change
             .into_iter()
@@ -117,12 +117,17 @@ fn intervals_table(intervals: &[Interval]) -> String {
     };
     table(
         &INTERVAL_TITLES,
-        &Vec::from_iter(intervals.iter().zip(Transition::of_each(intervals)).map(row)),
+        &Vec::from_iter(
+            intervals
+                .iter()
+                .zip(IntervalTransition::of_each(intervals))
+                .map(row),
+        ),
     )
 }
 
 /// Formats an interval as JSON, with a name and a size like a backup.
-fn interval_json(&Interval { first, last, bytes }: &Interval) -> Value {
+fn interval_json(&RestorableInterval { first, last, bytes }: &RestorableInterval) -> Value {
     json!({
         "name": format!("timeline {}", first.timeline.number),
         "bytes": bytes,

@@ -69,7 +69,7 @@ enum Command {
         recipients: RecipientArguments,
     },
     /// Archive every change continuously, so that any point in time can be restored.
-    Follow(Box<follow::Arguments>),
+    Follow(Box<follow::FollowArguments>),
     /// List the backups in a location and the restorable intervals of its archive, oldest first.
     List {
         /// Directory or s3://BUCKET/FOLDER that contains the backups.
@@ -89,12 +89,12 @@ enum Command {
     },
     /// Restore a backup into a new data directory, like `snapshot restore`. FILE may also be an S3 object, or
     /// a backup location to restore its newest state, or the state at --to-time or --to-revision.
-    Restore(Box<restore::Arguments>),
+    Restore(Box<restore::BackupRestoreArguments>),
 }
 
 /// The kind of job whose result the cluster exposes in its metrics.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Task {
+enum BackupJobKind {
     Create,
     Verify,
 }
@@ -132,7 +132,7 @@ async fn execute(arguments: &BackupArguments, cluster: &Cluster) -> Result<Repor
         } => {
             let create =
                 async { create::run(&open(place)?, *keep, *download, &recipients.load()?, cluster).await };
-            until_interrupted(reported(create, cluster, Some(Task::Create))).await
+            until_interrupted(reported(create, cluster, Some(BackupJobKind::Create))).await
         }
         Command::Follow(follow) => follow::run(follow, cluster).await,
         Command::Verify {
@@ -141,7 +141,7 @@ async fn execute(arguments: &BackupArguments, cluster: &Cluster) -> Result<Repor
             identity,
         } => {
             let verify = async { inspect::verify(&open(place)?, identity).await };
-            until_interrupted(reported(verify, cluster, report.then_some(Task::Verify))).await
+            until_interrupted(reported(verify, cluster, report.then_some(BackupJobKind::Verify))).await
         }
         Command::List { place } => until_interrupted(inspect::list(&open(place)?)).await,
         Command::Restore(restore) => until_interrupted(restore::run(restore, arguments.retry_for)).await,
@@ -162,7 +162,7 @@ async fn until_interrupted(
 async fn reported(
     work: impl Future<Output = Result<Report, CommandError>>,
     cluster: &Cluster,
-    task: Option<Task>,
+    task: Option<BackupJobKind>,
 ) -> Result<Report, CommandError> {
     let outcome = work.await;
     if let Some(task) = task {
@@ -172,9 +172,9 @@ async fn reported(
 }
 
 /// Reports the result to the cluster. Errors do not fail the backup, because the stale backup alert covers them.
-async fn report(cluster: &Cluster, task: Task, has_failed: bool) {
+async fn report(cluster: &Cluster, task: BackupJobKind, has_failed: bool) {
     let result = ReportBackupRequest {
-        is_drill: task == Task::Verify,
+        is_drill: task == BackupJobKind::Verify,
         has_failed,
     };
     let sent = cluster.call(RetryPolicy::Freely, |channel| async move {

@@ -9,7 +9,7 @@ use almadia_client::login::LoginArguments;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
 use crate::BenchArguments;
-use crate::engine::load::Arrivals;
+use crate::engine::load::ArrivalDistribution;
 use crate::kubernetes::{self, KubernetesArguments};
 
 const KUBERNETES: &str = "kubernetes";
@@ -17,10 +17,10 @@ const KUBERNETES: &str = "kubernetes";
 /// The arguments of `almadia bench`, with all its subcommands.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct BenchCommand(Selection);
+pub struct BenchCommand(BenchmarkSelection);
 
 #[derive(Clone, Debug)]
-enum Selection {
+enum BenchmarkSelection {
     Workloads(Box<BenchArguments>, ArrivalArguments),
     Kubernetes(KubernetesArguments),
 }
@@ -35,17 +35,17 @@ struct ArrivalArguments {
         ignore_case = true,
         help_heading = "Workload options"
     )]
-    arrivals: Arrivals,
+    arrivals: ArrivalDistribution,
 }
 
 impl BenchCommand {
     /// Runs the benchmark. The user needs read and write permission for the prefix `almadia-bench`.
     pub fn run(&self, global: &GlobalOptions, login: &LoginArguments) -> ExitCode {
         match &self.0 {
-            Selection::Workloads(arguments, more) => {
+            BenchmarkSelection::Workloads(arguments, more) => {
                 crate::run_with_arrivals(arguments, more.arrivals, global, login)
             }
-            Selection::Kubernetes(arguments) => {
+            BenchmarkSelection::Kubernetes(arguments) => {
                 crate::finish(kubernetes::run(arguments, global, login), global)
             }
         }
@@ -66,8 +66,8 @@ impl Args for BenchCommand {
 impl FromArgMatches for BenchCommand {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         Ok(Self(match matches.subcommand_matches(KUBERNETES) {
-            Some(matches) => Selection::Kubernetes(KubernetesArguments::from_arg_matches(matches)?),
-            None => Selection::Workloads(
+            Some(matches) => BenchmarkSelection::Kubernetes(KubernetesArguments::from_arg_matches(matches)?),
+            None => BenchmarkSelection::Workloads(
                 Box::new(BenchArguments::from_arg_matches(matches)?),
                 ArrivalArguments::from_arg_matches(matches)?,
             ),

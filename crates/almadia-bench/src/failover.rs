@@ -13,11 +13,11 @@ use serde_json::json;
 use super::engine::load::{self, Load, Plan, Window};
 use super::report::markdown;
 use super::statistics::median;
-use super::target::Target;
-use super::workload::Spec;
-use super::workload::kind::Kind;
+use super::target::TargetCluster;
+use super::workload::WorkloadSpec;
+use super::workload::kind::WorkloadKind;
 use super::workload::plain::SimpleWorkload;
-use super::workload::values::Values;
+use super::workload::values::ValueSource;
 use almadia_client::error::{CommandError, EXIT_FAILED};
 use almadia_client::foreground::Foreground;
 use almadia_client::global::{Address, GlobalOptions, duration};
@@ -64,7 +64,7 @@ pub struct FailoverArguments {
 
 /// The write outage caused by killing the leader once.
 #[derive(Clone, Debug, PartialEq)]
-struct Gap {
+struct WriteOutage {
     /// Time from the kill to the first acknowledgement of a write sent after it, or `None` if there was none.
     to_first_write_ms: Option<f64>,
     /// The longest time without any acknowledgement.
@@ -73,7 +73,7 @@ struct Gap {
     failures: BTreeMap<String, u64>,
 }
 
-impl Gap {
+impl WriteOutage {
     fn failed(&self) -> u64 {
         self.failures.values().sum()
     }
@@ -85,7 +85,7 @@ pub fn run(
     global: &GlobalOptions,
     login: &LoginArguments,
 ) -> Result<Report, CommandError> {
-    let mut target = Target::new("cluster", &global.endpoints, &arguments.pids, global, login)?;
+    let mut target = TargetCluster::new("cluster", &global.endpoints, &arguments.pids, global, login)?;
     check(arguments, &target)?;
     let foreground = Foreground::new()?;
     let mut gaps = Vec::new();
@@ -109,7 +109,7 @@ pub fn run(
     Ok(render(&gaps))
 }
 
-fn check(arguments: &FailoverArguments, target: &Target) -> Result<(), CommandError> {
+fn check(arguments: &FailoverArguments, target: &TargetCluster) -> Result<(), CommandError> {
     if target.pids.len() != target.addresses.len() {
         return Err(CommandError::usage(format!(
             "--pids has {} entries but --endpoints has {}; specify one process ID per endpoint, in the same order",
@@ -130,7 +130,11 @@ fn check(arguments: &FailoverArguments, target: &Target) -> Result<(), CommandEr
     Ok(())
 }
 
-fn measure(arguments: &FailoverArguments, target: &Target, leader: usize) -> Result<Gap, CommandError> {
+fn measure(
+    arguments: &FailoverArguments,
+    target: &TargetCluster,
+    leader: usize,
+) -> Result<WriteOutage, CommandError> {
     let others = target
         .addresses
         .iter()
@@ -157,11 +161,11 @@ fn measure(arguments: &FailoverArguments, target: &Target, leader: usize) -> Res
         window,
         keep_calls: true,
     };
-    let spec = Spec {
-        kind: Kind::Put,
+    let spec = WorkloadSpec {
+        kind: WorkloadKind::Put,
         keys: 1_000,
         value_bytes: 64,
-        values: Values::Random,
+        values: ValueSource::Random,
         stamps_from: from,
     };
     let pid = Pid::from_raw(target.pids[leader].cast_signed())
@@ -186,7 +190,7 @@ fn measure(arguments: &FailoverArguments, target: &Target, leader: usize) -> Res
     Ok(gap(&load, killed))
 }
 
-fn gap(load: &Load, killed: Instant) -> Gap {
+fn gap(load: &Load, killed: Instant) -> WriteOutage {
     let milliseconds = |time: Duration| time.as_secs_f64() * 1e3;
     let first = load
         .calls
@@ -195,7 +199,7 @@ fn gap(load: &Load, killed: Instant) -> Gap {
         .map(|(_, ended)| *ended)
         .min();
     let silence = longest_silence(load.calls.iter().map(|(_, ended)| *ended)).unwrap_or_default();
-    Gap {
+    WriteOutage {
         to_first_write_ms: first.map(|first| milliseconds(first - killed)),
         longest_silence_ms: milliseconds(silence),
         failures: load.failures.clone(),
@@ -226,7 +230,7 @@ fn restart(command: &str, member: usize) -> Result<u32, CommandError> {
     }
 }
 
-fn render(gaps: &[Gap]) -> Report {
+fn render(gaps: &[WriteOutage]) -> Report {
     let rows: Vec<Vec<String>> = gaps
         .iter()
         .enumerate()
@@ -280,7 +284,7 @@ fn render(gaps: &[Gap]) -> Report {
 }
 
 /// Formats the failures, one line per run and reason. Returns an empty string if there are none.
-fn failures(gaps: &[Gap]) -> String {
+fn failures(gaps: &[WriteOutage]) -> String {
     let mut text = String::new();
     for (run, gap) in (1..).zip(gaps) {
         for (reason, count) in &gap.failures {

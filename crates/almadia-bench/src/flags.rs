@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 
 use super::disturbance::Disturbance;
-use super::workload::kind::Kind;
+use super::workload::kind::WorkloadKind;
 use almadia_client::global::duration;
 
 /// Maximum timeout for a disturbance, because all writes are kept in memory until it ends.
@@ -16,21 +16,21 @@ const DONE_MAX: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug)]
 pub enum WorkloadSelector {
     /// One or more workloads.
-    Loads(Vec<Kind>),
+    Loads(Vec<WorkloadKind>),
     /// A disturbance of writes.
     Disturbance(Disturbance),
 }
 
 /// Returns the parser for workload and disturbance names.
 pub fn words() -> impl TypedValueParser<Value = WorkloadSelector> {
-    let kinds = possible_values::<Kind>();
+    let kinds = possible_values::<WorkloadKind>();
     let all = PossibleValue::new("all").help("All of the workloads above, in sequence");
     let disturbances = possible_values::<Disturbance>();
     PossibleValuesParser::new(kinds.chain([all]).chain(disturbances)).map(|word| {
         let disturbance = Disturbance::from_str(&word, false).map(WorkloadSelector::Disturbance);
         disturbance.unwrap_or_else(|_| {
-            let kind = Kind::from_str(&word, false);
-            WorkloadSelector::Loads(kind.map_or_else(|_| Kind::ALL.to_vec(), |kind| vec![kind]))
+            let kind = WorkloadKind::from_str(&word, false);
+            WorkloadSelector::Loads(kind.map_or_else(|_| WorkloadKind::ALL.to_vec(), |kind| vec![kind]))
         })
     })
 }
@@ -44,7 +44,7 @@ fn possible_values<T: ValueEnum + 'static>() -> impl Iterator<Item = PossibleVal
 /// Flags for only some loads and disturbances.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Workload options")]
-pub struct SingleFlags {
+pub struct WorkloadSpecificFlags {
     /// For watch and kube: numbers of watchers to test [default: 1,100,1000; for kube: 6].
     #[arg(long, value_delimiter = ',', value_name = "N,…", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub watchers: Vec<u32>,
@@ -94,9 +94,9 @@ mod tests {
             matches.remove_one::<WorkloadSelector>("word")
         };
         assert!(
-            matches!(read("keepalive"), Some(WorkloadSelector::Loads(kinds)) if kinds == [Kind::Keepalive])
+            matches!(read("keepalive"), Some(WorkloadSelector::Loads(kinds)) if kinds == [WorkloadKind::Keepalive])
         );
-        assert!(matches!(read("all"), Some(WorkloadSelector::Loads(kinds)) if kinds == Kind::ALL));
+        assert!(matches!(read("all"), Some(WorkloadSelector::Loads(kinds)) if kinds == WorkloadKind::ALL));
         assert!(matches!(
             read("slow-watcher"),
             Some(WorkloadSelector::Disturbance(Disturbance::SlowWatcher))

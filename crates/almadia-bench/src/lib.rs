@@ -1,6 +1,6 @@
 //! Benchmarks any etcd v3 cluster, or compares two: `almadia bench`.
 //!
-//! Each workload `Kind` runs as a `Slice` against a `Target`. Slices are aggregated into a `Summary`, and summaries
+//! Each workload `WorkloadKind` runs as a `SliceConfig` against a `TargetCluster`. Slices are aggregated into a `WorkloadSummary`, and summaries
 //! into a table. A `Disturbance` runs as a `DisturbanceRun`, which measures writes before and during it. `engine` generates the
 //! load. The benchmark reports measurements without applying thresholds.
 
@@ -27,9 +27,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 pub use self::command::BenchCommand;
-use self::engine::load::Arrivals;
-use self::flags::{SingleFlags, WorkloadSelector, words};
-use self::target::Receiver;
+use self::engine::load::ArrivalDistribution;
+use self::flags::{WorkloadSelector, WorkloadSpecificFlags, words};
+use self::target::MemberSelection;
 use almadia_client::error::CommandError;
 use almadia_client::global::{GlobalOptions, duration};
 use almadia_client::login::LoginArguments;
@@ -113,7 +113,7 @@ pub struct BenchArguments {
     pub threads: u16,
     /// Members to send the requests to.
     #[arg(long, value_enum, default_value = "leader")]
-    pub target: Receiver,
+    pub target: MemberSelection,
     /// Process IDs of the members, for measuring their CPU, memory and disk usage.
     #[arg(long, value_delimiter = ',', value_name = "PID,…")]
     pub pids: Vec<u32>,
@@ -138,7 +138,7 @@ pub struct BenchArguments {
     pub versus_name: String,
     /// Flags for only some loads.
     #[command(flatten)]
-    pub single: SingleFlags,
+    pub single: WorkloadSpecificFlags,
 }
 
 /// Measurements that are not a load.
@@ -166,12 +166,12 @@ pub fn run(arguments: &BenchArguments, global: &GlobalOptions) -> ExitCode {
 
 /// Runs the benchmark as the given user, who needs read and write permission for the prefix `almadia-bench`.
 pub fn run_as(arguments: &BenchArguments, global: &GlobalOptions, login: &LoginArguments) -> ExitCode {
-    run_with_arrivals(arguments, Arrivals::Even, global, login)
+    run_with_arrivals(arguments, ArrivalDistribution::Even, global, login)
 }
 
 fn run_with_arrivals(
     arguments: &BenchArguments,
-    arrivals: Arrivals,
+    arrivals: ArrivalDistribution,
     global: &GlobalOptions,
     login: &LoginArguments,
 ) -> ExitCode {

@@ -185,11 +185,11 @@ pub fn watch_answer(answer: &[u8]) -> WatchResponseSummary<'_> {
     let mut read = WatchResponseSummary::default();
     for field in fields(answer) {
         match field {
-            (2, Field::Number(id)) => read.watch_id = id,
-            (3, Field::Number(yes)) => read.is_created = yes != 0,
-            (4, Field::Number(yes)) => read.is_canceled = yes != 0,
-            (5, Field::Number(revision)) => read.compact_revision = revision,
-            (6, Field::Bytes(reason)) => read.cancel_reason = reason,
+            (2, FieldValue::Number(id)) => read.watch_id = id,
+            (3, FieldValue::Number(yes)) => read.is_created = yes != 0,
+            (4, FieldValue::Number(yes)) => read.is_canceled = yes != 0,
+            (5, FieldValue::Number(revision)) => read.compact_revision = revision,
+            (6, FieldValue::Bytes(reason)) => read.cancel_reason = reason,
             _ => {}
         }
     }
@@ -218,20 +218,20 @@ pub fn events(answer: &[u8]) -> impl Iterator<Item = Event<'_>> {
 
 /// The fields of a `KeyValue` that the benchmark needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pair<'a> {
+pub struct KeyValueRef<'a> {
     pub key: &'a [u8],
     pub mod_revision: u64,
     pub value: &'a [u8],
 }
 
-impl<'a> Pair<'a> {
+impl<'a> KeyValueRef<'a> {
     fn read(message: &'a [u8]) -> Self {
         let mut pair = Self::default();
         for field in fields(message) {
             match field {
-                (1, Field::Bytes(key)) => pair.key = key,
-                (3, Field::Number(revision)) => pair.mod_revision = revision,
-                (5, Field::Bytes(value)) => pair.value = value,
+                (1, FieldValue::Bytes(key)) => pair.key = key,
+                (3, FieldValue::Number(revision)) => pair.mod_revision = revision,
+                (5, FieldValue::Bytes(value)) => pair.value = value,
                 _ => {}
             }
         }
@@ -241,22 +241,22 @@ impl<'a> Pair<'a> {
 
 /// An event of a watch with `prev_kv`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Change<'a> {
+pub struct DetailedEvent<'a> {
     pub is_delete: bool,
-    pub pair: Pair<'a>,
+    pub pair: KeyValueRef<'a>,
     /// The mod revision of the previous pair; 0 if the key was created.
     pub previous_revision: u64,
 }
 
 /// Like [`events`], with their types, keys and previous revisions.
-pub fn changes(answer: &[u8]) -> impl Iterator<Item = Change<'_>> {
+pub fn changes(answer: &[u8]) -> impl Iterator<Item = DetailedEvent<'_>> {
     all_bytes(answer, 11).map(|event| {
-        let mut change = Change::default();
+        let mut change = DetailedEvent::default();
         for field in fields(event) {
             match field {
-                (1, Field::Number(kind)) => change.is_delete = kind == 1,
-                (2, Field::Bytes(pair)) => change.pair = Pair::read(pair),
-                (3, Field::Bytes(previous)) => change.previous_revision = find_number(previous, 3),
+                (1, FieldValue::Number(kind)) => change.is_delete = kind == 1,
+                (2, FieldValue::Bytes(pair)) => change.pair = KeyValueRef::read(pair),
+                (3, FieldValue::Bytes(previous)) => change.previous_revision = find_number(previous, 3),
                 _ => {}
             }
         }
@@ -265,8 +265,8 @@ pub fn changes(answer: &[u8]) -> impl Iterator<Item = Change<'_>> {
 }
 
 /// Returns the pair read by a guarded transaction's failure branch, or an empty pair.
-pub fn found_pair(answer: &[u8]) -> Pair<'_> {
-    Pair::read(find_bytes(find_bytes(find_bytes(answer, 3), 1), 2))
+pub fn found_pair(answer: &[u8]) -> KeyValueRef<'_> {
+    KeyValueRef::read(find_bytes(find_bytes(find_bytes(answer, 3), 1), 2))
 }
 
 /// Returns the mod revision of the pair read by a guarded transaction's failure branch, or 0.
@@ -286,7 +286,7 @@ fn find_bytes(message: &[u8], number: u64) -> &[u8] {
 
 fn all_bytes(message: &[u8], number: u64) -> impl Iterator<Item = &[u8]> {
     fields(message).filter_map(move |field| match field {
-        (found, Field::Bytes(content)) if found == number => Some(content),
+        (found, FieldValue::Bytes(content)) if found == number => Some(content),
         _ => None,
     })
 }
@@ -295,7 +295,7 @@ fn all_bytes(message: &[u8], number: u64) -> impl Iterator<Item = &[u8]> {
 pub fn find_number(message: &[u8], number: u64) -> u64 {
     fields(message)
         .find_map(|field| match field {
-            (found, Field::Number(value)) if found == number => Some(value),
+            (found, FieldValue::Number(value)) if found == number => Some(value),
             _ => None,
         })
         .unwrap_or(0)
@@ -308,22 +308,22 @@ pub fn count_of(message: &[u8], number: u64) -> usize {
 
 /// The content of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Field<'a> {
+enum FieldValue<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
 /// Iterates over the fields of a message, stopping at the first malformed one.
-fn fields(mut message: &[u8]) -> impl Iterator<Item = (u64, Field<'_>)> {
+fn fields(mut message: &[u8]) -> impl Iterator<Item = (u64, FieldValue<'_>)> {
     std::iter::from_fn(move || {
         let tag = read_varint(&mut message)?;
         let field = match tag & 7 {
-            VARINT => Field::Number(read_varint(&mut message)?),
+            VARINT => FieldValue::Number(read_varint(&mut message)?),
             LEN => {
                 let len = usize::try_from(read_varint(&mut message)?).ok()?;
                 let content = message.get(..len)?;
                 message = &message[len..];
-                Field::Bytes(content)
+                FieldValue::Bytes(content)
             }
             _ => return None,
         };

@@ -12,7 +12,7 @@ const SECTOR_BYTES: u64 = 512;
 
 /// The resources that one or more processes have used since their start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub struct ResourceUsage {
     /// User and system time.
     pub cpu: Duration,
     /// Current memory (VmRSS).
@@ -23,7 +23,7 @@ pub struct Usage {
     pub written_bytes: Option<u64>,
 }
 
-impl Usage {
+impl ResourceUsage {
     /// Reads the usage of one process.
     pub fn of(pid: u32) -> Result<Self, String> {
         let read = |file: &str| {
@@ -144,8 +144,8 @@ mod tests {
 
     #[test]
     fn reads_usage_of_current_process() {
-        let usage = Usage::of(std::process::id()).expect("on Linux");
+        let usage = ResourceUsage::of(std::process::id()).expect("on Linux");
         assert!(usage.memory_bytes > 0 && usage.memory_bytes_max >= usage.memory_bytes);
-        assert!(Usage::of(u32::MAX).is_err());
+        assert!(ResourceUsage::of(u32::MAX).is_err());
     }
 }

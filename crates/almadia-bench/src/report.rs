@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::process::Usage;
-use super::summary::{ClusterMetrics, Summary};
+use super::process::ResourceUsage;
+use super::summary::{ClusterMetrics, WorkloadSummary};
 use almadia_client::output::{column_widths, size};
 
 /// The results of one workload.
-pub struct Cell {
+pub struct WorkloadReport {
     /// The workload name, such as "put 256 B".
     pub workload: String,
     /// The number of clients.
@@ -15,17 +15,17 @@ pub struct Cell {
     /// The number of connections.
     pub connections: usize,
     /// The name and summary of each cluster.
-    pub sides: Vec<(String, Summary)>,
+    pub sides: Vec<(String, WorkloadSummary)>,
     /// The first cluster's metrics divided by the second's, if two are compared.
     pub ratios: Option<ClusterMetrics>,
 }
 
 /// The memory usage of a cluster's processes at the end of the run.
-pub struct Memory {
+pub struct ClusterMemoryUsage {
     /// The cluster's name.
     pub name: String,
     /// The combined usage of the cluster's processes.
-    pub usage: Usage,
+    pub usage: ResourceUsage,
 }
 
 const HEADER: [&str; 14] = [
@@ -46,7 +46,7 @@ const HEADER: [&str; 14] = [
 ];
 
 /// Formats all workloads as one table.
-pub fn table(cells: &[Cell]) -> String {
+pub fn table(cells: &[WorkloadReport]) -> String {
     let mut rows = Vec::new();
     for cell in cells {
         for (at, (name, summary)) in cell.sides.iter().enumerate() {
@@ -66,7 +66,7 @@ pub fn table(cells: &[Cell]) -> String {
 }
 
 /// Formats the failures, one line per reason. Returns an empty string if there are none.
-pub fn failures(cells: &[Cell]) -> String {
+pub fn failures(cells: &[WorkloadReport]) -> String {
     let mut text = String::new();
     for cell in cells {
         for (name, summary) in &cell.sides {
@@ -82,7 +82,7 @@ pub fn failures(cells: &[Cell]) -> String {
 }
 
 /// Formats each cluster's memory usage. Returns an empty string if no PIDs are known.
-pub fn memory(sides: &[Memory]) -> String {
+pub fn memory(sides: &[ClusterMemoryUsage]) -> String {
     if sides.is_empty() {
         return String::new();
     }
@@ -115,7 +115,7 @@ pub fn memory(sides: &[Memory]) -> String {
 }
 
 /// Formats all results as JSON.
-pub fn json(cells: &[Cell], sides: &[Memory]) -> Value {
+pub fn json(cells: &[WorkloadReport], sides: &[ClusterMemoryUsage]) -> Value {
     let cells: Vec<Value> = cells
         .iter()
         .map(|cell| {
@@ -173,7 +173,7 @@ pub fn markdown(header: &[&str], rows: &[Vec<String>]) -> String {
     text
 }
 
-fn front(cell: &Cell, is_first: bool, side: &str) -> Vec<String> {
+fn front(cell: &WorkloadReport, is_first: bool, side: &str) -> Vec<String> {
     if !is_first {
         return vec![String::new(), String::new(), side.to_owned()];
     }
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn formats_results() {
-        let side = |per_second| Summary {
+        let side = |per_second| WorkloadSummary {
             figures: ClusterMetrics {
                 per_second: Some(per_second),
                 p50_ms: Some(1.0),
@@ -254,7 +254,7 @@ mod tests {
             failures: [("gRPC code 14: no leader".to_owned(), 2)].into(),
             is_wrong: false,
         };
-        let cell = Cell {
+        let cell = WorkloadReport {
             workload: "put 256 B".to_owned(),
             clients: 64,
             connections: 4,

@@ -6,16 +6,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::BenchArguments;
 use super::disturbance::{self, Disturbance};
-use super::engine::load::Arrivals;
+use super::engine::load::ArrivalDistribution;
 use super::engine::load::Load;
-use super::process::Usage;
-use super::report::{self, Cell, Memory};
-use super::shape::{Shape, counted};
-use super::slice::{self, Slice, SliceResult};
-use super::summary::{Summary, ratios};
-use super::target::Target;
-use super::workload::kind::Kind;
-use super::workload::preload::Preload;
+use super::process::ResourceUsage;
+use super::report::{self, ClusterMemoryUsage, WorkloadReport};
+use super::shape::{BenchmarkCase, counted};
+use super::slice::{self, SliceConfig, SliceResult};
+use super::summary::{WorkloadSummary, ratios};
+use super::target::TargetCluster;
+use super::workload::kind::WorkloadKind;
+use super::workload::preload::PreloadWorkload;
 use almadia_client::error::{CommandError, EXIT_FAILED};
 use almadia_client::foreground::Foreground;
 use almadia_client::global::{Address, GlobalOptions};
@@ -28,11 +28,11 @@ const PRELOAD_CLIENTS: usize = 8;
 /// Runs all selected benchmarks.
 pub fn run(
     arguments: &BenchArguments,
-    arrivals: Arrivals,
+    arrivals: ArrivalDistribution,
     global: &GlobalOptions,
     login: &LoginArguments,
 ) -> Result<Report, CommandError> {
-    let mut bench = Bench {
+    let mut bench = BenchmarkRunner {
         arguments,
         arrivals,
         targets: targets(arguments, global, login)?,
@@ -70,7 +70,11 @@ pub fn run(
     Ok(render(&cells, &disturbed, &memory))
 }
 
-fn render(cells: &[Cell], disturbed: &[disturbance::table::Cell], memory: &[Memory]) -> Report {
+fn render(
+    cells: &[WorkloadReport],
+    disturbed: &[disturbance::table::DisturbanceReport],
+    memory: &[ClusterMemoryUsage],
+) -> Report {
     let mut parts = Vec::new();
     if !cells.is_empty() {
         parts.push(report::table(cells));
@@ -84,7 +88,7 @@ fn render(cells: &[Cell], disturbed: &[disturbance::table::Cell], memory: &[Memo
     json["disturbances"] = disturbance::table::json(disturbed);
     let mut report = Report::new(parts.join("\n"), json);
     // A run fails if it has no measurements or incorrect events. Individual failed calls are only reported.
-    let has_failed = |cell: &Cell| {
+    let has_failed = |cell: &WorkloadReport| {
         let mut sides = cell.sides.iter().map(|(_, side)| side);
         sides.any(|side| side.operations == 0 || side.is_wrong)
     };
@@ -98,13 +102,13 @@ fn targets(
     arguments: &BenchArguments,
     global: &GlobalOptions,
     login: &LoginArguments,
-) -> Result<Vec<Target>, CommandError> {
+) -> Result<Vec<TargetCluster>, CommandError> {
     let mut targets = vec![
-        Target::new(&arguments.name, &global.endpoints, &arguments.pids, global, login)?
+        TargetCluster::new(&arguments.name, &global.endpoints, &arguments.pids, global, login)?
             .on_disk(arguments.disk.as_deref())?,
     ];
     if !arguments.versus.is_empty() {
-        let other = Target::new(
+        let other = TargetCluster::new(
             &arguments.versus_name,
             &arguments.versus,
             &arguments.versus_pids,
@@ -116,17 +120,17 @@ fn targets(
     Ok(targets)
 }
 
-struct Bench<'a> {
+struct BenchmarkRunner<'a> {
     arguments: &'a BenchArguments,
-    arrivals: Arrivals,
+    arrivals: ArrivalDistribution,
     /// One or two clusters.
-    targets: Vec<Target>,
+    targets: Vec<TargetCluster>,
     foreground: Foreground,
     /// The RNG seed, which is incremented for each measurement.
     seed: u64,
 }
 
-impl Bench<'_> {
+impl BenchmarkRunner<'_> {
     fn log_in(&mut self) -> Result<(), CommandError> {
         let mut targets = self.targets.iter_mut();
         targets.try_for_each(|target| self.foreground.block_on(target.log_in()))
@@ -138,13 +142,13 @@ impl Bench<'_> {
     }
 
     /// Returns the address of each connection needed for `clients` clients.
-    fn places(&self, target: &Target, clients: usize) -> Result<Vec<Address>, CommandError> {
+    fn places(&self, target: &TargetCluster, clients: usize) -> Result<Vec<Address>, CommandError> {
         let connections = target.connections(self.arguments.target, self.connections_of(clients));
         self.foreground.block_on(connections)
     }
 
     /// Writes the keys, unless they exist already.
-    fn preload(&self, target: &Target) -> Result<(), CommandError> {
+    fn preload(&self, target: &TargetCluster) -> Result<(), CommandError> {
         let value_bytes = self.arguments.value_bytes[0] as usize;
         let wanted = (self.arguments.keys, value_bytes);
         let found = self.foreground.block_on(target.keys())?;
@@ -160,7 +164,7 @@ impl Bench<'_> {
         }
         let connections = target.connections(self.arguments.target, PRELOAD_CLIENTS);
         let connections = self.foreground.block_on(connections)?;
-        let mut preload = Preload::new(self.arguments.spec(Kind::Put, value_bytes));
+        let mut preload = PreloadWorkload::new(self.arguments.spec(WorkloadKind::Put, value_bytes));
         let load = slice::complete(&mut preload, target, &connections, PRELOAD_CLIENTS);
         if let Some((reason, count)) = load.failures.iter().next() {
             return Err(CommandError::failed(format!(
@@ -172,7 +176,7 @@ impl Bench<'_> {
     }
 
     /// Measures one workload on all targets, round by round.
-    fn measure(&mut self, shape: Shape) -> Result<Vec<Cell>, CommandError> {
+    fn measure(&mut self, shape: BenchmarkCase) -> Result<Vec<WorkloadReport>, CommandError> {
         let mut results: Vec<Vec<SliceResult>> = self.targets.iter().map(|_| Vec::new()).collect();
         for round in 0..self.arguments.rounds {
             self.seed = self.seed.wrapping_add(1 << 40);
@@ -195,7 +199,7 @@ impl Bench<'_> {
             }
         }
         let mut cells = vec![self.cell(self.arguments.name_of(shape), shape.clients, &results)];
-        if shape.kind == Kind::Kube {
+        if shape.kind == WorkloadKind::Kube {
             let events: Vec<Vec<SliceResult>> = results
                 .iter()
                 .map(|slices| slices.iter().filter_map(of_events).collect())
@@ -206,7 +210,7 @@ impl Bench<'_> {
         Ok(cells)
     }
 
-    fn slice(&self, shape: Shape, target: &Target) -> Result<Slice, CommandError> {
+    fn slice(&self, shape: BenchmarkCase, target: &TargetCluster) -> Result<SliceConfig, CommandError> {
         let watching = match shape.watchers {
             0 => None,
             watchers => {
@@ -215,7 +219,7 @@ impl Bench<'_> {
                 Some((self.arguments.watching(shape), self.foreground.block_on(places)?))
             }
         };
-        Ok(Slice {
+        Ok(SliceConfig {
             spec: self.arguments.spec(shape.kind, shape.value_bytes),
             clients: shape.clients,
             rate: self.arguments.rate_of(shape),
@@ -227,17 +231,17 @@ impl Bench<'_> {
         })
     }
 
-    fn cell(&self, workload: String, clients: usize, results: &[Vec<SliceResult>]) -> Cell {
+    fn cell(&self, workload: String, clients: usize, results: &[Vec<SliceResult>]) -> WorkloadReport {
         let sides = self
             .targets
             .iter()
             .zip(results)
-            .map(|(target, slices)| (target.name.clone(), Summary::of(slices)));
+            .map(|(target, slices)| (target.name.clone(), WorkloadSummary::of(slices)));
         let ratios = match results {
             [subject, reference] => Some(ratios(subject, reference)),
             _ => None,
         };
-        Cell {
+        WorkloadReport {
             workload,
             clients,
             connections: self.connections_of(clients),
@@ -251,15 +255,16 @@ impl Bench<'_> {
         &mut self,
         disturbance: Disturbance,
         clients: usize,
-    ) -> Result<disturbance::table::Cell, CommandError> {
+    ) -> Result<disturbance::table::DisturbanceReport, CommandError> {
         let spec = self
             .arguments
-            .spec(Kind::Put, self.arguments.value_bytes[0] as usize);
+            .spec(WorkloadKind::Put, self.arguments.value_bytes[0] as usize);
         let flags = &self.arguments.single;
         let name = disturbance.name(flags);
         let one = |_| disturbance.of(flags, self.seed);
         let mut disturbers: Vec<_> = self.targets.iter().map(one).collect();
-        let mut results: Vec<Vec<disturbance::Outcome>> = self.targets.iter().map(|_| Vec::new()).collect();
+        let mut results: Vec<Vec<disturbance::DisturbanceMeasurements>> =
+            self.targets.iter().map(|_| Vec::new()).collect();
         for round in 0..self.arguments.rounds {
             self.seed = self.seed.wrapping_add(1 << 40);
             self.log_in()?;
@@ -291,15 +296,17 @@ impl Bench<'_> {
         }
         let names = self.targets.iter().map(|target| target.name.clone());
         let outcomes = names.zip(results).collect();
-        Ok(disturbance::table::Cell::new(name, clients, outcomes))
+        Ok(disturbance::table::DisturbanceReport::new(
+            name, clients, outcomes,
+        ))
     }
 
-    fn memory(&self) -> Result<Vec<Memory>, CommandError> {
+    fn memory(&self) -> Result<Vec<ClusterMemoryUsage>, CommandError> {
         let known = self.targets.iter().filter(|target| !target.pids.is_empty());
         known
             .map(|target| {
-                let usage = Usage::of_all(&target.pids).map_err(CommandError::failed)?;
-                Ok(Memory {
+                let usage = ResourceUsage::of_all(&target.pids).map_err(CommandError::failed)?;
+                Ok(ClusterMemoryUsage {
                     name: target.name.clone(),
                     usage,
                 })
@@ -309,8 +316,8 @@ impl Bench<'_> {
 }
 
 /// Selects the operations to report: events for the watch workload, otherwise calls.
-fn shown(kind: Kind, mut result: SliceResult) -> SliceResult {
-    if kind == Kind::Watch
+fn shown(kind: WorkloadKind, mut result: SliceResult) -> SliceResult {
+    if kind == WorkloadKind::Watch
         && let Some(events) = &result.events
     {
         let puts = std::mem::replace(&mut result.load, Load::empty());

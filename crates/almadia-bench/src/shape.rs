@@ -5,18 +5,18 @@ use std::time::Instant;
 use super::BenchArguments;
 use super::disturbance::Disturbance;
 use super::flags::WorkloadSelector;
-use super::target::Receiver;
+use super::target::MemberSelection;
 use super::watchers::WatchOptions;
-use super::workload::kind::Kind;
-use super::workload::values::Values;
-use super::workload::{KEY_PREFIX, KEY_PREFIX_END, STAMP_BYTES, Spec, kube};
+use super::workload::kind::WorkloadKind;
+use super::workload::values::ValueSource;
+use super::workload::{KEY_PREFIX, KEY_PREFIX_END, STAMP_BYTES, WorkloadSpec, kube};
 use almadia_client::error::CommandError;
 
 /// A workload with its parameters, reported as one table row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shape {
+pub struct BenchmarkCase {
     /// The workload type.
-    pub kind: Kind,
+    pub kind: WorkloadKind,
     /// Size of written values.
     pub value_bytes: usize,
     /// Number of concurrent clients.
@@ -27,13 +27,13 @@ pub struct Shape {
 
 impl BenchArguments {
     /// Returns every selected combination of workload and parameters.
-    pub fn shapes(&self) -> Result<Vec<Shape>, CommandError> {
+    pub fn shapes(&self) -> Result<Vec<BenchmarkCase>, CommandError> {
         let mut shapes = Vec::new();
         for kind in self.kinds() {
             for value_bytes in self.value_sizes(kind) {
                 for clients in self.client_counts(kind.clients_default()) {
                     let watchers = self.watcher_counts(kind);
-                    shapes.extend(watchers.into_iter().map(|watchers| Shape {
+                    shapes.extend(watchers.into_iter().map(|watchers| BenchmarkCase {
                         kind,
                         value_bytes,
                         clients,
@@ -42,8 +42,9 @@ impl BenchArguments {
                 }
             }
         }
-        let own_keys = |shape: &Shape| (shape.clients * kube::OBJECTS_EACH) as u64;
-        let has_too_few = |shape: &&Shape| shape.kind == Kind::Kube && own_keys(shape) > self.keys;
+        let own_keys = |shape: &BenchmarkCase| (shape.clients * kube::OBJECTS_EACH) as u64;
+        let has_too_few =
+            |shape: &&BenchmarkCase| shape.kind == WorkloadKind::Kube && own_keys(shape) > self.keys;
         match shapes.iter().find(has_too_few) {
             Some(shape) => Err(CommandError::usage(format!(
                 "the kube workload with {} clients requires --keys {} or more, because each client writes {} \
@@ -82,7 +83,7 @@ impl BenchArguments {
     pub(crate) fn even_connections_of(&self, clients: usize, members_count: usize) -> usize {
         let count = self.connections_of(clients);
         match (self.target, self.connections) {
-            (Receiver::Any, None) => count.next_multiple_of(members_count).min(clients),
+            (MemberSelection::Any, None) => count.next_multiple_of(members_count).min(clients),
             _ => count,
         }
     }
@@ -93,17 +94,17 @@ impl BenchArguments {
     }
 
     /// Returns the calls per second, or `None` for closed-loop load.
-    pub fn rate_of(&self, shape: Shape) -> Option<f64> {
+    pub fn rate_of(&self, shape: BenchmarkCase) -> Option<f64> {
         self.rate.or(shape.kind.rate_default(shape.watchers))
     }
 
     /// Builds the workload specification.
-    pub fn spec(&self, kind: Kind, value_bytes: usize) -> Spec {
+    pub fn spec(&self, kind: WorkloadKind, value_bytes: usize) -> WorkloadSpec {
         let values = match self.single.compressible {
-            true => Values::compressible(value_bytes),
-            false => Values::Random,
+            true => ValueSource::compressible(value_bytes),
+            false => ValueSource::Random,
         };
-        Spec {
+        WorkloadSpec {
             kind,
             keys: self.keys,
             value_bytes,
@@ -113,8 +114,8 @@ impl BenchArguments {
     }
 
     /// Returns the options for the watchers that run alongside the workload.
-    pub fn watching(&self, shape: Shape) -> WatchOptions {
-        let is_kube = shape.kind == Kind::Kube;
+    pub fn watching(&self, shape: BenchmarkCase) -> WatchOptions {
+        let is_kube = shape.kind == WorkloadKind::Kube;
         WatchOptions {
             watchers: shape.watchers,
             per_stream: usize::from(self.single.watches_per_stream),
@@ -128,10 +129,10 @@ impl BenchArguments {
     }
 
     /// Returns the name shown in tables.
-    pub fn name_of(&self, shape: Shape) -> String {
+    pub fn name_of(&self, shape: BenchmarkCase) -> String {
         let name = shape.kind.name();
         match (shape.kind, self.rate_of(shape)) {
-            (Kind::Watch, Some(rate)) => format!(
+            (WorkloadKind::Watch, Some(rate)) => format!(
                 "{name}, {}, {rate:.0} puts/s of {} B",
                 counted(shape.watchers),
                 shape.value_bytes
@@ -141,11 +142,11 @@ impl BenchArguments {
         }
     }
 
-    fn kinds(&self) -> Vec<Kind> {
+    fn kinds(&self) -> Vec<WorkloadKind> {
         if self.words.is_empty() {
-            return vec![Kind::Put];
+            return vec![WorkloadKind::Put];
         }
-        let mut kinds: Vec<Kind> = Vec::new();
+        let mut kinds: Vec<WorkloadKind> = Vec::new();
         for word in &self.words {
             let WorkloadSelector::Loads(named) = word else {
                 continue;
@@ -160,7 +161,7 @@ impl BenchArguments {
     }
 
     /// Returns the value sizes to test, which are only relevant to write workloads.
-    fn value_sizes(&self, kind: Kind) -> Vec<usize> {
+    fn value_sizes(&self, kind: WorkloadKind) -> Vec<usize> {
         let all = self.value_bytes.iter().map(|bytes| *bytes as usize);
         // A value tells the watchers when its put was due.
         let min = if kind.is_watched() { STAMP_BYTES } else { 0 };
@@ -169,7 +170,7 @@ impl BenchArguments {
             .collect()
     }
 
-    fn watcher_counts(&self, kind: Kind) -> Vec<usize> {
+    fn watcher_counts(&self, kind: WorkloadKind) -> Vec<usize> {
         match &self.single.watchers[..] {
             given if kind.is_watched() && !given.is_empty() => {
                 given.iter().map(|watchers| *watchers as usize).collect()

@@ -5,12 +5,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::engine::load::{self, Arrivals, Load, Plan, Window, Workload};
-use super::process::{Usage, disks_written_bytes};
+use super::engine::load::{self, ArrivalDistribution, Load, Plan, Window, Workload};
+use super::process::{ResourceUsage, disks_written_bytes};
 use super::revision_digest::RevisionDigest;
-use super::target::Target;
-use super::watchers::{self, Expected, SharedWatchState, WatchOptions};
-use super::workload::{self, Spec};
+use super::target::TargetCluster;
+use super::watchers::{self, ExpectedEvents, SharedWatchState, WatchOptions};
+use super::workload::{self, WorkloadSpec};
 use almadia_client::error::CommandError;
 use almadia_client::global::Address;
 
@@ -19,15 +19,15 @@ const WATCHING_MAX: Duration = Duration::from_secs(30);
 
 /// The parameters of a slice, which is one timed run of a workload against one cluster.
 #[derive(Clone, Debug)]
-pub struct Slice {
+pub struct SliceConfig {
     /// The workload.
-    pub spec: Spec,
+    pub spec: WorkloadSpec,
     /// Total number of clients across all threads.
     pub clients: usize,
     /// Operations per second, or `None` for closed-loop load.
     pub rate: Option<f64>,
     /// The arrival distribution in fixed-rate mode.
-    pub arrivals: Arrivals,
+    pub arrivals: ArrivalDistribution,
     /// Number of load generator threads.
     pub threads: usize,
     /// Warm-up time before the measurement.
@@ -70,8 +70,8 @@ impl SliceResult {
 
 /// Runs one slice, opening a connection to each address in `connections`.
 pub fn run(
-    slice: &Slice,
-    target: &Target,
+    slice: &SliceConfig,
+    target: &TargetCluster,
     connections: &[Address],
     seed: u64,
 ) -> Result<SliceResult, CommandError> {
@@ -85,8 +85,8 @@ pub fn run(
         let outcome = wait_for_watchers(watching, &board)
             .and_then(|()| calls(slice, target, connections, seed, Some(&board)));
         let expected = match &outcome {
-            Ok((result, written)) => Expected::Written(written.clone(), result.load.uncertain),
-            Err(_) => Expected::Nothing,
+            Ok((result, written)) => ExpectedEvents::Written(written.clone(), result.load.uncertain),
+            Err(_) => ExpectedEvents::Nothing,
         };
         board.expected.set(expected).expect("set nowhere else");
         let events = listening.join().map_err(|_| panicked())?;
@@ -120,8 +120,8 @@ fn wait_for_watchers(watching: &WatchOptions, board: &SharedWatchState) -> Resul
 
 /// Runs the calls of a slice, and returns the result and digests of the watched writes.
 fn calls(
-    slice: &Slice,
-    target: &Target,
+    slice: &SliceConfig,
+    target: &TargetCluster,
     connections: &[Address],
     seed: u64,
     board: Option<&SharedWatchState>,
@@ -178,7 +178,7 @@ fn panicked() -> CommandError {
 /// Runs a finite workload to completion. The result includes the failure counts by reason.
 pub fn complete(
     workload: &mut dyn Workload,
-    target: &Target,
+    target: &TargetCluster,
     connections: &[Address],
     clients: usize,
 ) -> Load {
@@ -197,38 +197,38 @@ pub fn complete(
 }
 
 /// A sample of cumulative resource usage.
-pub struct Sample {
+pub struct UsageSample {
     /// The time of the sample.
     pub at: Instant,
     /// The members' resource usage, if their PIDs are known.
-    pub servers: Option<Usage>,
+    pub servers: Option<ResourceUsage>,
     /// The load generator's resource usage.
-    pub generator: Usage,
+    pub generator: ResourceUsage,
     disk_bytes: Option<u64>,
 }
 
 #[cfg(test)]
-impl Sample {
+impl UsageSample {
     /// Returns a sample with zero usage.
     pub fn idle(at: Instant) -> Self {
         Self {
             at,
             servers: None,
-            generator: Usage::default(),
+            generator: ResourceUsage::default(),
             disk_bytes: None,
         }
     }
 }
 
 /// Sleeps until `moment`, then samples the cumulative resource usage.
-pub fn sample_at(moment: Instant, target: &Target) -> Result<Sample, CommandError> {
+pub fn sample_at(moment: Instant, target: &TargetCluster) -> Result<UsageSample, CommandError> {
     std::thread::sleep(moment.saturating_duration_since(Instant::now()));
     let servers = match &target.pids[..] {
         [] => None,
-        pids => Some(Usage::of_all(pids).map_err(CommandError::failed)?),
+        pids => Some(ResourceUsage::of_all(pids).map_err(CommandError::failed)?),
     };
-    let generator = Usage::of(std::process::id()).unwrap_or_default();
-    Ok(Sample {
+    let generator = ResourceUsage::of(std::process::id()).unwrap_or_default();
+    Ok(UsageSample {
         at: Instant::now(),
         servers,
         generator,
@@ -236,7 +236,7 @@ pub fn sample_at(moment: Instant, target: &Target) -> Result<Sample, CommandErro
     })
 }
 
-fn result(slice: &Slice, load: Load, before: &Sample, after: &Sample) -> SliceResult {
+fn result(slice: &SliceConfig, load: Load, before: &UsageSample, after: &UsageSample) -> SliceResult {
     // On a busy machine the samples are a little late: scale them to the counted time.
     let sampled = after
         .at
@@ -261,7 +261,13 @@ fn result(slice: &Slice, load: Load, before: &Sample, after: &Sample) -> SliceRe
     }
 }
 
-fn part_of(slice: &Slice, connections: &[Address], window: Window, thread: usize, threads: usize) -> Plan {
+fn part_of(
+    slice: &SliceConfig,
+    connections: &[Address],
+    window: Window,
+    thread: usize,
+    threads: usize,
+) -> Plan {
     Plan {
         connections: connections
             .iter()

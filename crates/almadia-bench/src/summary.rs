@@ -34,7 +34,7 @@ pub struct ClusterMetrics {
 
 /// The results of one workload on one cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Summary {
+pub struct WorkloadSummary {
     /// The medians over all slices.
     pub figures: ClusterMetrics,
     /// Total number of measured operations.
@@ -45,7 +45,7 @@ pub struct Summary {
     pub is_wrong: bool,
 }
 
-impl Summary {
+impl WorkloadSummary {
     /// Aggregates slice results into a summary.
     pub fn of(slices: &[SliceResult]) -> Self {
         let mut all = Load::empty();
@@ -181,7 +181,7 @@ mod tests {
         assert_eq!(ratios.per_second, Some(2.0));
         assert_eq!(ratios.server_cpu_us, Some(0.5));
         assert!((ratios.p50_ms.expect("some") - 0.5).abs() < 0.01);
-        let summary = Summary::of(&subject);
+        let summary = WorkloadSummary::of(&subject);
         assert_eq!(
             (summary.operations, summary.figures.per_second),
             (2_100, Some(500.0))

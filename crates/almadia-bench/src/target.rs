@@ -17,7 +17,7 @@ use almadia_testbed::remote::{RemoteCluster, claimed_leader};
 
 /// The members that the clients connect to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Receiver {
+pub enum MemberSelection {
     /// The leader only.
     Leader,
     /// All members, round-robin.
@@ -27,7 +27,7 @@ pub enum Receiver {
 }
 
 /// A cluster under test.
-pub struct Target {
+pub struct TargetCluster {
     /// The name shown in tables.
     pub name: String,
     /// Client addresses.
@@ -41,7 +41,7 @@ pub struct Target {
     token: Option<String>,
 }
 
-impl Target {
+impl TargetCluster {
     /// Creates a target from its addresses. `flags` provides the other client settings.
     pub fn new(
         name: &str,
@@ -127,14 +127,14 @@ impl Target {
     /// Assigns a member address to each of the requested connections.
     pub async fn connections(
         &self,
-        receiver: Receiver,
+        receiver: MemberSelection,
         connections: usize,
     ) -> Result<Vec<Address>, CommandError> {
         let chosen: Vec<&Address> = match receiver {
-            Receiver::Any => self.addresses.iter().collect(),
-            Receiver::Leader if self.addresses.len() == 1 => self.addresses.iter().collect(),
-            Receiver::Leader => vec![&self.addresses[self.leader(Duration::ZERO).await?]],
-            Receiver::Follower => {
+            MemberSelection::Any => self.addresses.iter().collect(),
+            MemberSelection::Leader if self.addresses.len() == 1 => self.addresses.iter().collect(),
+            MemberSelection::Leader => vec![&self.addresses[self.leader(Duration::ZERO).await?]],
+            MemberSelection::Follower => {
                 let leader = self.leader(Duration::ZERO).await?;
                 let others = self.addresses.iter().enumerate().filter(|(at, _)| *at != leader);
                 others.map(|(_, address)| address).collect()

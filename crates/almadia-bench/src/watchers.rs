@@ -39,7 +39,7 @@ pub struct WatchOptions {
 
 /// The events that the watchers must have received by the end of the run.
 #[derive(Clone, Debug)]
-pub enum Expected {
+pub enum ExpectedEvents {
     /// A digest of the acknowledged writes to each range, and the number of writes with an unknown outcome.
     Written(Vec<RevisionDigest>, u64),
     /// All events up to this revision.
@@ -54,7 +54,7 @@ pub struct SharedWatchState {
     /// The measurement window.
     pub window: OnceLock<Window>,
     /// Set when all writes have ended.
-    pub expected: OnceLock<Expected>,
+    pub expected: OnceLock<ExpectedEvents>,
     created: AtomicUsize,
     reached: AtomicU64,
     is_broken: AtomicBool,
@@ -182,12 +182,12 @@ impl<'a> Watchers<'a> {
     }
 
     /// Whether every watcher has received all expected events.
-    fn is_complete(&self, expected: &Expected) -> bool {
+    fn is_complete(&self, expected: &ExpectedEvents) -> bool {
         let ranges = self.watching.ranges.len();
         self.each.iter().enumerate().all(|(at, watcher)| match expected {
-            Expected::Written(written, _) => watcher.digest.count >= written[at % ranges].count,
-            Expected::UpTo(revision) => watcher.last >= *revision,
-            Expected::Nothing => true,
+            ExpectedEvents::Written(written, _) => watcher.digest.count >= written[at % ranges].count,
+            ExpectedEvents::UpTo(revision) => watcher.last >= *revision,
+            ExpectedEvents::Nothing => true,
         })
     }
 
@@ -199,11 +199,13 @@ impl<'a> Watchers<'a> {
         let mut wrong: BTreeMap<&str, u64> = BTreeMap::new();
         for (at, watcher) in self.each.iter().enumerate() {
             let (reason, count) = match expected {
-                Expected::Written(written, uncertain) => {
+                ExpectedEvents::Written(written, uncertain) => {
                     compare(watcher.digest, written[at % written.len()], *uncertain)
                 }
-                Expected::UpTo(revision) => ("events are missing", revision.saturating_sub(watcher.last)),
-                Expected::Nothing => ("", 0),
+                ExpectedEvents::UpTo(revision) => {
+                    ("events are missing", revision.saturating_sub(watcher.last))
+                }
+                ExpectedEvents::Nothing => ("", 0),
             };
             *wrong.entry(reason).or_default() += count;
         }
@@ -292,7 +294,7 @@ impl Subscriber for Watchers<'_> {
         let over_since = *self.over_since.get_or_insert(now);
         if self.is_complete(expected) {
             let complete_since = *self.complete_since.get_or_insert(now);
-            return matches!(expected, Expected::Nothing) || now - complete_since >= SURPLUS;
+            return matches!(expected, ExpectedEvents::Nothing) || now - complete_since >= SURPLUS;
         }
         self.board.is_broken() || now - over_since >= LATE_MAX
     }

@@ -64,7 +64,7 @@ fn complaints(messages: &[&[i64]], uncertain: u64) -> Vec<(String, u64)> {
     }
     board
         .expected
-        .set(Expected::Written(vec![digest(&[5, 7, 8])], uncertain))
+        .set(ExpectedEvents::Written(vec![digest(&[5, 7, 8])], uncertain))
         .expect("once");
     watchers.verdict().failures.into_iter().collect()
 }
@@ -102,7 +102,7 @@ fn check_detects_gaps_after_start_revision() {
         let mut watchers = Watchers::new(&watching, Instant::now(), &board);
         watchers.message(0, &created(0), Instant::now());
         watchers.message(0, &told(0, revisions), Instant::now());
-        board.expected.set(Expected::UpTo(5)).expect("once");
+        board.expected.set(ExpectedEvents::UpTo(5)).expect("once");
         assert_eq!(watchers.verdict().failed(), missing, "{revisions:?}");
         assert_eq!(board.reached(), revisions.last().map_or(0, |last| *last as u64));
     }
@@ -178,7 +178,7 @@ fn watchers_stop_when_complete_or_timed_out() {
     let now = Instant::now();
     watchers.message(0, &created(0), now);
     assert!(!watchers.is_over(now));
-    let expected = Expected::Written(vec![digest(&[5])], 0);
+    let expected = ExpectedEvents::Written(vec![digest(&[5])], 0);
     board.expected.set(expected).expect("once");
     assert!(!watchers.is_over(now));
     assert!(!watchers.is_over(now + LATE_MAX / 2));

@@ -84,7 +84,7 @@ pub async fn run(
         )));
     }
     let total = cluster.timeout().min(CHECK_MAX);
-    let mut check = Check {
+    let mut check = ClusterCheck {
         language: arguments.lang,
         output,
         deadline: Instant::now() + total,
@@ -110,7 +110,7 @@ pub async fn run(
     Ok(report)
 }
 
-struct Check {
+struct ClusterCheck {
     language: OutputLanguage,
     output: Output,
     deadline: Instant,
@@ -119,7 +119,7 @@ struct Check {
     written: Vec<WritePosition>,
 }
 
-impl Check {
+impl ClusterCheck {
     async fn run(&mut self) -> Result<(), CommandError> {
         let es = self.language == OutputLanguage::Es;
         self.line(if es {

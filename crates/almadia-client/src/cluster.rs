@@ -30,7 +30,7 @@ use super::error_class::{ErrorClass, classify, refused, without_origin};
 use super::global::{Address, GlobalOptions};
 use super::login::{self, Connection, Login};
 use super::output::tell_line;
-use super::tls::{Dialer, Security, SocketDialer, speaks_tls, told_later};
+use super::tls::{Dialer, Security, UnixTlsDialer, speaks_tls, told_later};
 
 #[doc(hidden)]
 pub use self::RetryPolicy as Repeat;
@@ -242,10 +242,10 @@ impl Cluster {
                     let limit = self.attempt_deadline(repeat, patience, deadline);
                     match self.attempt(member, &channel, repeat, limit, &mut call).await {
                         Ok(answer) => return Ok(answer),
-                        Err(Attempt::Over(error)) => return Err(error),
-                        Err(Attempt::TokenOutdated(error)) if renewed => return Err(error),
-                        Err(Attempt::TokenOutdated(_)) => renewed = true,
-                        Err(Attempt::Next(reason)) => not_served = Some(reason),
+                        Err(AttemptFailure::Over(error)) => return Err(error),
+                        Err(AttemptFailure::TokenOutdated(error)) if renewed => return Err(error),
+                        Err(AttemptFailure::TokenOutdated(_)) => renewed = true,
+                        Err(AttemptFailure::Next(reason)) => not_served = Some(reason),
                     }
                     if patience != TimeoutPolicy::Timeout {
                         deadline += asked_at.elapsed();
@@ -288,7 +288,7 @@ impl Cluster {
         repeat: RetryPolicy,
         limit: Instant,
         call: &mut F,
-    ) -> Result<Response<R>, Attempt>
+    ) -> Result<Response<R>, AttemptFailure>
     where
         F: FnMut(Connection) -> Done,
         Done: Future<Output = Result<Response<R>, Status>>,
@@ -309,11 +309,11 @@ impl Cluster {
         }
     }
 
-    async fn failed(&self, member: usize, status: &Status, repeat: RetryPolicy) -> Attempt {
+    async fn failed(&self, member: usize, status: &Status, repeat: RetryPolicy) -> AttemptFailure {
         *self.last.lock().expect("no panic holds it") = (member, None);
         let address = &self.addresses[member];
         if let Some(error) = wrong_transport(address, status, repeat).await {
-            return Attempt::Over(error);
+            return AttemptFailure::Over(error);
         }
         let words = match status.source() {
             // Not the member's message, but the reason why the connection failed.
@@ -322,14 +322,16 @@ impl Cluster {
         };
         let reason = format!("{}: {words}", address.authority);
         match (classify(status), repeat) {
-            (ErrorClass::TokenOutdated, _) if self.forget_token() => Attempt::TokenOutdated(refused(status)),
+            (ErrorClass::TokenOutdated, _) if self.forget_token() => {
+                AttemptFailure::TokenOutdated(refused(status))
+            }
             (ErrorClass::NotCarriedOut, _) | (ErrorClass::Unknown, RetryPolicy::Freely) => {
-                Attempt::Next(reason)
+                AttemptFailure::Next(reason)
             }
             (ErrorClass::Unknown, RetryPolicy::OnlyIfNotCarriedOut) => {
-                Attempt::Over(CommandError::Unknown { reason })
+                AttemptFailure::Over(CommandError::Unknown { reason })
             }
-            (ErrorClass::Refused | ErrorClass::TokenOutdated, _) => Attempt::Over(refused(status)),
+            (ErrorClass::Refused | ErrorClass::TokenOutdated, _) => AttemptFailure::Over(refused(status)),
         }
     }
 
@@ -417,7 +419,7 @@ services!(
 );
 
 /// The action to take after a failed attempt.
-enum Attempt {
+enum AttemptFailure {
     /// Try another member.
     Next(String),
     /// Log in again, at most once.
@@ -442,7 +444,7 @@ pub async fn connect(address: &Address, limit: Duration) -> Result<Channel, Stri
             return endpoint.connect().await.map_err(|error| innermost(&error));
         }
         if let Some(path) = tls_socket {
-            let dialer = SocketDialer::new(path, address).map_err(|error| error.to_string())?;
+            let dialer = UnixTlsDialer::new(path, address).map_err(|error| error.to_string())?;
             let connected = endpoint.connect_with_connector(dialer).await;
             return connected.map_err(|error| innermost(&error));
         }

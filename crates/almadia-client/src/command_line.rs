@@ -81,7 +81,7 @@ struct CommandLineView<'a> {
     /// The chain of commands from the program to the subcommand.
     path: &'a [&'a Command],
     /// For each command of the path, the items that follow its name.
-    items: Vec<Vec<Item<'a>>>,
+    items: Vec<Vec<ParsedArgument<'a>>>,
     /// The trailing arguments, which are not scanned for flags.
     rest: &'a [OsString],
     /// Whether `--` precedes `rest` in the result.
@@ -89,7 +89,7 @@ struct CommandLineView<'a> {
 }
 
 /// An operand, or a flag with its value.
-struct Item<'a> {
+struct ParsedArgument<'a> {
     flag: Option<&'a Arg>,
     words: Vec<OsString>,
 }
@@ -147,7 +147,7 @@ impl<'a> CommandLineView<'a> {
                 operands += usize::from(!is_dashed);
                 self.rest = rest;
                 let words = vec![word.clone()];
-                self.items[depth].push(Item { flag: None, words });
+                self.items[depth].push(ParsedArgument { flag: None, words });
             }
         }
         if own_max.is_some_and(|max| operands > max) {
@@ -176,13 +176,13 @@ impl<'a> CommandLineView<'a> {
             Some(true) => vec![name.into()],
             Some(false) => {
                 // Left out, so that it conflicts with no other flag.
-                let is_other = |item: &Item<'_>| item.flag.map(Arg::get_id) != Some(flag.get_id());
+                let is_other = |item: &ParsedArgument<'_>| item.flag.map(Arg::get_id) != Some(flag.get_id());
                 self.items.iter_mut().for_each(|items| items.retain(is_other));
                 return Some(());
             }
         };
         let flag = Some(flag);
-        self.items[depth].push(Item { flag, words });
+        self.items[depth].push(ParsedArgument { flag, words });
         Some(())
     }
 

@@ -16,7 +16,7 @@ use super::global::Output;
 use super::interrupt::Interrupt;
 use super::lease::lifetime;
 use super::lease_keeper;
-use super::output::{Reader, Report, insert_bytes, pair_json, pair_line, print_answer, print_on};
+use super::output::{Report, StdoutState, insert_bytes, pair_json, pair_line, print_answer, print_on};
 
 /// The arguments of `almadia elect`.
 #[derive(Clone, Debug, clap::Args)]
@@ -182,8 +182,8 @@ impl ResumableStream for ElectionObserver {
             output => print_on(output, &line, &json),
         };
         match reader? {
-            Reader::There => Ok(NextStep::GoOn),
-            Reader::Gone => Ok(NextStep::End),
+            StdoutState::There => Ok(NextStep::GoOn),
+            StdoutState::Gone => Ok(NextStep::End),
         }
     }
 }

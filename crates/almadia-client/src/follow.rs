@@ -66,9 +66,9 @@ async fn follow_on<F: ResumableStream>(followed: &mut F, cluster: &Cluster) -> R
             Ok(mut stream) => {
                 was_open = true;
                 match read(followed, &mut stream, cluster).await? {
-                    Read::End => return Ok(()),
-                    Read::Again => {}
-                    Read::Broken { messages, reason } => {
+                    StreamEndReason::End => return Ok(()),
+                    StreamEndReason::Again => {}
+                    StreamEndReason::Broken { messages, reason } => {
                         if messages > 0 {
                             is_told = false;
                             backoff.reset();
@@ -87,7 +87,7 @@ async fn follow_on<F: ResumableStream>(followed: &mut F, cluster: &Cluster) -> R
 }
 
 /// The reason why a stream ended.
-enum Read {
+enum StreamEndReason {
     /// No more messages are needed.
     End,
     /// The stream must be reopened after a new login.
@@ -105,15 +105,15 @@ async fn read<F: ResumableStream>(
     followed: &mut F,
     stream: &mut Streaming<F::Message>,
     cluster: &Cluster,
-) -> Result<Read, CommandError> {
+) -> Result<StreamEndReason, CommandError> {
     let mut messages = 0;
     let reason = loop {
         match stream.message().await {
             Ok(Some(message)) => match followed.take(message, cluster)? {
                 NextStep::GoOn => messages += 1,
                 NextStep::Opened => {}
-                NextStep::Again => return Ok(Read::Again),
-                NextStep::End => return Ok(Read::End),
+                NextStep::Again => return Ok(StreamEndReason::Again),
+                NextStep::End => return Ok(StreamEndReason::End),
             },
             Ok(None) => break "the member closed the stream".to_owned(),
             Err(status) => match cluster.end_of_stream(&status) {
@@ -122,7 +122,7 @@ async fn read<F: ResumableStream>(
             },
         }
     };
-    Ok(Read::Broken { messages, reason })
+    Ok(StreamEndReason::Broken { messages, reason })
 }
 
 /// Reports an outage once, however long it lasts.

@@ -13,7 +13,7 @@ use super::error::CommandError;
 use super::error_class::without_origin;
 use super::get_request::{self, GetArguments};
 use super::global::Output;
-use super::output::{Reader, Report, pair_json, pair_line, print_on};
+use super::output::{Report, StdoutState, pair_json, pair_line, print_on};
 
 /// Keys per page, for servers without RangeStream.
 const PAGE_KEYS: i64 = 1000;
@@ -26,7 +26,7 @@ pub async fn run(
 ) -> Result<Report, CommandError> {
     let message = arguments.to_request()?;
     let with_value = !arguments.keys_only;
-    let mut printer = Printer {
+    let mut printer = RangePrinter {
         output,
         with_value,
         printed: 0,
@@ -38,28 +38,28 @@ pub async fn run(
     Ok(Report::printed())
 }
 
-struct Printer {
+struct RangePrinter {
     output: Output,
     with_value: bool,
     printed: i64,
 }
 
-impl Printer {
-    fn print(&mut self, answer: &RangeResponse) -> Result<Reader, CommandError> {
+impl RangePrinter {
+    fn print(&mut self, answer: &RangeResponse) -> Result<StdoutState, CommandError> {
         for pair in &answer.kvs {
             let json = pair_json(pair, self.with_value);
-            if print_on(self.output, &pair_line(pair, self.with_value), &json)? == Reader::Gone {
-                return Ok(Reader::Gone);
+            if print_on(self.output, &pair_line(pair, self.with_value), &json)? == StdoutState::Gone {
+                return Ok(StdoutState::Gone);
             }
             self.printed += 1;
         }
-        Ok(Reader::There)
+        Ok(StdoutState::There)
     }
 }
 
 async fn stream(
     message: &RangeRequest,
-    printer: &mut Printer,
+    printer: &mut RangePrinter,
     cluster: &Cluster,
 ) -> Result<(), CommandError> {
     let call = |channel| async move {
@@ -82,13 +82,13 @@ async fn stream(
             Ok(Err(status)) => return Err(broken(printer, without_origin(status.message()))),
             Err(_) => return Err(broken(printer, "timed out waiting for more data")),
         };
-        if printer.print(&piece)? == Reader::Gone {
+        if printer.print(&piece)? == StdoutState::Gone {
             return Ok(());
         }
     }
 }
 
-fn broken(printer: &Printer, why: &str) -> CommandError {
+fn broken(printer: &RangePrinter, why: &str) -> CommandError {
     CommandError::failed(format!(
         "the stream failed after {} keys: {why}; the output is incomplete, so run the command again",
         printer.printed
@@ -98,7 +98,7 @@ fn broken(printer: &Printer, why: &str) -> CommandError {
 /// Paginates at the revision of the first page. Sorting by anything other than key requires a single request.
 async fn pages(
     mut message: RangeRequest,
-    printer: &mut Printer,
+    printer: &mut RangePrinter,
     cluster: &Cluster,
 ) -> Result<(), CommandError> {
     let limit = message.limit;
@@ -116,7 +116,7 @@ async fn pages(
         let Some(last) = answer.kvs.last().map(|pair| pair.key.clone()) else {
             return Ok(());
         };
-        if printer.print(&answer)? == Reader::Gone {
+        if printer.print(&answer)? == StdoutState::Gone {
             return Ok(());
         }
         if !is_paged || !answer.more || printer.printed == limit {

@@ -24,7 +24,7 @@ const RENEWALS_PER_LIFETIME: u32 = 3;
 const BACK_OFF: Duration = Duration::from_millis(100);
 
 /// An open keep-alive stream.
-struct Renewals {
+struct KeepAliveStream {
     asking: mpsc::Sender<LeaseKeepAliveRequest>,
     answers: Streaming<LeaseKeepAliveResponse>,
     asked_at: Instant,
@@ -108,7 +108,7 @@ pub async fn keep(
     }
 }
 
-impl Renewals {
+impl KeepAliveStream {
     /// Renews until the stream breaks (`None`) or the lease is lost.
     async fn follow(
         &mut self,
@@ -143,7 +143,7 @@ impl Renewals {
 }
 
 /// Opens a stream and sends the first renewal.
-async fn open(cluster: &Cluster, id: i64) -> Result<Renewals, CommandError> {
+async fn open(cluster: &Cluster, id: i64) -> Result<KeepAliveStream, CommandError> {
     let mut opened = None;
     let answer = cluster
         .call(RetryPolicy::Freely, |channel| {
@@ -157,7 +157,7 @@ async fn open(cluster: &Cluster, id: i64) -> Result<Renewals, CommandError> {
         })
         .await?;
     let (asking, asked_at) = opened.expect("an answer has a call");
-    Ok(Renewals {
+    Ok(KeepAliveStream {
         asking,
         answers: answer.into_inner(),
         asked_at,

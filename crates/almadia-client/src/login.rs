@@ -18,6 +18,9 @@ use super::dialect::is_called_etcdctl;
 use super::error::CommandError;
 use super::terminal;
 
+#[doc(hidden)]
+pub use self::TokenInterceptor as ShowToken;
+
 /// The user on the command line.
 #[derive(Clone, Default, clap::Args)]
 pub struct LoginArguments {
@@ -54,13 +57,13 @@ impl std::fmt::Debug for LoginArguments {
 }
 
 /// A connection that sends the user's token, if there is one.
-pub type Connection = InterceptedService<Channel, ShowToken>;
+pub type Connection = InterceptedService<Channel, TokenInterceptor>;
 
 /// Adds a token to each request.
 #[derive(Clone, Default)]
-pub struct ShowToken(Option<MetadataValue<Ascii>>);
+pub struct TokenInterceptor(Option<MetadataValue<Ascii>>);
 
-impl ShowToken {
+impl TokenInterceptor {
     /// Returns `None` if the token is not a valid header value.
     fn of(token: &str) -> Option<Self> {
         let mut token: MetadataValue<Ascii> = token.parse().ok()?;
@@ -70,7 +73,7 @@ impl ShowToken {
     }
 }
 
-impl Interceptor for ShowToken {
+impl Interceptor for TokenInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(token) = &self.0 {
             request.metadata_mut().insert("token", token.clone());
@@ -89,9 +92,9 @@ pub struct Login {
     user: String,
     password: String,
     /// A token that was given instead of a user and a password.
-    given: Option<ShowToken>,
+    given: Option<TokenInterceptor>,
     /// The cached token. If `None`, the next call logs in.
-    token: Mutex<Option<ShowToken>>,
+    token: Mutex<Option<TokenInterceptor>>,
 }
 
 /// The environment variable with the path of a password file, such as a mounted Secret.
@@ -145,7 +148,7 @@ impl Login {
 
     /// Creates credentials from an externally issued token, as with etcdctl's `--auth-jwt-token`.
     pub fn with_token(token: &str) -> Result<Self, CommandError> {
-        let given = ShowToken::of(token.trim()).ok_or_else(|| {
+        let given = TokenInterceptor::of(token.trim()).ok_or_else(|| {
             CommandError::usage("invalid --auth-jwt-token: the token contains control characters")
         })?;
         Ok(Self {
@@ -177,7 +180,7 @@ impl Login {
         token.0?.to_str().ok().map(str::to_owned)
     }
 
-    async fn token(&self, channel: &Channel) -> Result<ShowToken, Status> {
+    async fn token(&self, channel: &Channel) -> Result<TokenInterceptor, Status> {
         let known = self.token.lock().expect("no panic holds it").clone();
         if let Some(token) = known.or_else(|| self.given.clone()) {
             return Ok(token);
@@ -187,10 +190,10 @@ impl Login {
             password: self.password.clone(),
         };
         let token = match AuthClient::new(channel.clone()).authenticate(message).await {
-            Ok(answer) => ShowToken::of(&answer.into_inner().token)
+            Ok(answer) => TokenInterceptor::of(&answer.into_inner().token)
                 .ok_or_else(|| Status::data_loss("the server returned an invalid auth token"))?,
             // Without access control no token is needed.
-            Err(status) if is_switched_off(&status) => ShowToken(None),
+            Err(status) if is_switched_off(&status) => TokenInterceptor(None),
             Err(status) => return Err(status),
         };
         *self.token.lock().expect("no panic holds it") = Some(token.clone());
@@ -223,7 +226,7 @@ pub(crate) fn piped_line() -> Result<Option<String>, CommandError> {
 pub async fn connection(login: Option<&Login>, channel: &Channel) -> Result<Connection, Status> {
     let token = match login {
         Some(login) => login.token(channel).await?,
-        None => ShowToken::default(),
+        None => TokenInterceptor::default(),
     };
     Ok(InterceptedService::new(channel.clone(), token))
 }

@@ -100,7 +100,7 @@ impl std::fmt::Debug for MakeMirrorArguments {
 }
 
 /// Writes to the destination cluster.
-struct Copy {
+struct MirrorWriter {
     cluster: Cluster,
     prefix: Bytes,
     copied_prefix: Bytes,
@@ -117,7 +117,7 @@ pub async fn run(
     global: &GlobalOptions,
 ) -> Result<Report, CommandError> {
     let range = prefix_range(arguments.prefix.as_bytes());
-    let mut copy = Copy::new(arguments, global)?;
+    let mut copy = MirrorWriter::new(arguments, global)?;
     let from = match arguments.rev {
         0 => copy.take_all(&range, cluster).await? + 1,
         revision => revision,
@@ -154,7 +154,7 @@ fn show(output: Output, count: u64) -> Result<(), CommandError> {
     print_on(output, &format!("{count}\n"), &json!({ "copied": count })).map(drop)
 }
 
-impl Copy {
+impl MirrorWriter {
     fn new(arguments: &MakeMirrorArguments, global: &GlobalOptions) -> Result<Self, CommandError> {
         let there = GlobalOptions {
             endpoints: arguments.destination.clone(),

@@ -14,6 +14,9 @@ use super::global::Output;
 pub use super::text::{base64, column_widths, escaped, table};
 pub use almadia_metrics::format_size as size;
 
+#[doc(hidden)]
+pub use self::StdoutState as Reader;
+
 /// The result of a finished command.
 #[derive(Debug, PartialEq)]
 pub struct Report {
@@ -73,7 +76,7 @@ impl Report {
 
 /// Whether standard output is still being read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reader {
+pub enum StdoutState {
     /// The pipe appears to be open.
     There,
     /// The pipe was closed (`| head`), so the command can stop.
@@ -86,7 +89,7 @@ pub fn print(bytes: &[u8]) -> Result<(), CommandError> {
 }
 
 /// Prints one message of a stream immediately, as text or as a line of JSON.
-pub fn print_on(output: Output, text: &str, json: &Value) -> Result<Reader, CommandError> {
+pub fn print_on(output: Output, text: &str, json: &Value) -> Result<StdoutState, CommandError> {
     match output {
         Output::Text => print_now(text.as_bytes()),
         Output::Json => print_now(format!("{json}\n").as_bytes()),
@@ -98,7 +101,7 @@ pub fn print_on(output: Output, text: &str, json: &Value) -> Result<Reader, Comm
 pub fn print_answer(
     form: etcdctl::EtcdctlFormat,
     answer: &PrintableResponse,
-) -> Result<Reader, CommandError> {
+) -> Result<StdoutState, CommandError> {
     print_now(&etcdctl::render(form, Some(answer), b"", &Value::Null)?)
 }
 
@@ -130,11 +133,11 @@ pub fn without_controls(text: &str) -> String {
     line
 }
 
-fn print_now(bytes: &[u8]) -> Result<Reader, CommandError> {
+fn print_now(bytes: &[u8]) -> Result<StdoutState, CommandError> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
-        Ok(()) => Ok(Reader::There),
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Reader::Gone),
+        Ok(()) => Ok(StdoutState::There),
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(StdoutState::Gone),
         Err(error) => Err(CommandError::failed(format!("cannot write the output: {error}"))),
     }
 }

@@ -9,13 +9,13 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Update interval on a terminal, where each line overwrites the previous one.
 const INTERVAL_TERMINAL: Duration = Duration::from_millis(200);
 
-pub(crate) struct Progress {
+pub(crate) struct ProgressReporter {
     is_terminal: bool,
     begun: Instant,
     shown_at: Option<Instant>,
 }
 
-impl Progress {
+impl ProgressReporter {
     pub(crate) fn new() -> Self {
         Self {
             is_terminal: std::io::stderr().is_terminal(),
@@ -51,7 +51,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressReporter {
     fn drop(&mut self) {
         if self.is_terminal && self.shown_at.is_some() {
             tell("");

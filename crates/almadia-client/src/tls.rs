@@ -72,13 +72,13 @@ impl Service<Uri> for Dialer {
 
 /// Connects to one member at a `unixs://` address.
 #[derive(Clone)]
-pub(crate) struct SocketDialer {
+pub(crate) struct UnixTlsDialer {
     path: String,
     host: String,
     connector: Arc<Connector>,
 }
 
-impl SocketDialer {
+impl UnixTlsDialer {
     pub(crate) fn new(path: &str, address: &Address) -> Result<Self, CommandError> {
         Ok(Self {
             path: path.to_owned(),
@@ -88,7 +88,7 @@ impl SocketDialer {
     }
 }
 
-impl Service<Uri> for SocketDialer {
+impl Service<Uri> for UnixTlsDialer {
     type Response = TokioIo<Box<TlsStream<UnixStream>>>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;

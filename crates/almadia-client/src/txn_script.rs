@@ -27,7 +27,7 @@ use super::words::{etcdctl_words, word, words};
     disable_help_flag = true,
     disable_help_subcommand = true
 )]
-enum Operation {
+enum ScriptOperation {
     Put(PutArguments),
     Get(GetArguments),
     Del(DelArguments),
@@ -150,24 +150,24 @@ fn operation(line: &str) -> Result<RequestOp, String> {
         Dialect::Etcd => etcdctl_words(line)?,
     };
     let words: Vec<OsString> = words.into_iter().map(OsString::from_vec).collect();
-    let parser = command_line::lenient(Operation::command(), dialect);
+    let parser = command_line::lenient(ScriptOperation::command(), dialect);
     let words = command_line::normalize(&parser, &words, dialect).map_or(words, |line| line.words);
     let operation = parser
         .try_get_matches_from(words)
-        .and_then(|matches| Operation::from_arg_matches(&matches))
+        .and_then(|matches| ScriptOperation::from_arg_matches(&matches))
         .map_err(|error| first_line(&error))?;
     let request = match &operation {
-        Operation::Put(put) if put.reads_input() => {
+        ScriptOperation::Put(put) if put.reads_input() => {
             return Err(
                 "the value is missing: it cannot be read from standard input inside a transaction".to_owned(),
             );
         }
-        Operation::Get(get) if get.stream => {
+        ScriptOperation::Get(get) if get.stream => {
             return Err("--stream is not supported inside a transaction".to_owned());
         }
-        Operation::Put(put) => put.to_request().map(Request::RequestPut),
-        Operation::Get(get) => get.to_request().map(Request::RequestRange),
-        Operation::Del(del) => del.to_request().map(Request::RequestDeleteRange),
+        ScriptOperation::Put(put) => put.to_request().map(Request::RequestPut),
+        ScriptOperation::Get(get) => get.to_request().map(Request::RequestRange),
+        ScriptOperation::Del(del) => del.to_request().map(Request::RequestDeleteRange),
     };
     Ok(RequestOp {
         request: Some(request.map_err(|error| error.to_string())?),

@@ -25,7 +25,7 @@ use super::follow::{NextStep, ResumableStream, follow};
 use super::global::Output;
 use super::key_range::KeyArguments;
 use super::login;
-use super::output::{Reader, Report, pair_json, pair_line, print_answer, print_on};
+use super::output::{Report, StdoutState, pair_json, pair_line, print_answer, print_on};
 
 #[doc(hidden)]
 pub use self::WatchRequests as Asking;
@@ -221,14 +221,14 @@ impl ResumableStream for WatchPrinter {
             return self.progress(revision);
         }
         if let Output::Etcdctl(form) = self.output
-            && print_answer(form, &PrintableResponse::Watch(message.clone()))? == Reader::Gone
+            && print_answer(form, &PrintableResponse::Watch(message.clone()))? == StdoutState::Gone
         {
             return Ok(NextStep::End);
         }
         for event in &message.events {
             self.request.start_revision = revision_of(event) + 1;
             if !matches!(self.output, Output::Etcdctl(_))
-                && self.print(&event_line(event), event_json(event))? == Reader::Gone
+                && self.print(&event_line(event), event_json(event))? == StdoutState::Gone
             {
                 return Ok(NextStep::End);
             }
@@ -245,7 +245,7 @@ impl ResumableStream for WatchPrinter {
 }
 
 impl WatchPrinter {
-    fn print(&self, text: &str, json: Value) -> Result<Reader, CommandError> {
+    fn print(&self, text: &str, json: Value) -> Result<StdoutState, CommandError> {
         print_on(self.output, text, &json)
     }
 
@@ -284,8 +284,8 @@ impl WatchPrinter {
             _ => format!("{revision}\tPROGRESS\n"),
         };
         match self.print(&text, json)? {
-            Reader::There => Ok(NextStep::GoOn),
-            Reader::Gone => Ok(NextStep::End),
+            StdoutState::There => Ok(NextStep::GoOn),
+            StdoutState::Gone => Ok(NextStep::End),
         }
     }
 }

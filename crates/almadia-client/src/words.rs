@@ -3,7 +3,7 @@
 //! An ambiguous line causes an error that explains how to fix it. The words are not interpreted.
 
 /// A quoting style.
-struct Quote {
+struct QuoteStyle {
     opens: char,
     /// The characters that close the quote.
     closes: &'static str,
@@ -11,20 +11,20 @@ struct Quote {
     has_escapes: bool,
 }
 
-const QUOTES: [Quote; 10] = [
-    Quote::with_escapes('"', "\""),
-    Quote::literal('\'', "'"),
-    Quote::literal('`', "`"),
-    Quote::with_escapes('“', "”“"),
-    Quote::with_escapes('„', "“”"),
-    Quote::with_escapes('”', "”"),
-    Quote::with_escapes('«', "»"),
-    Quote::literal('‘', "’‘"),
-    Quote::literal('‚', "‘’"),
-    Quote::literal('’', "’"),
+const QUOTES: [QuoteStyle; 10] = [
+    QuoteStyle::with_escapes('"', "\""),
+    QuoteStyle::literal('\'', "'"),
+    QuoteStyle::literal('`', "`"),
+    QuoteStyle::with_escapes('“', "”“"),
+    QuoteStyle::with_escapes('„', "“”"),
+    QuoteStyle::with_escapes('”', "”"),
+    QuoteStyle::with_escapes('«', "»"),
+    QuoteStyle::literal('‘', "’‘"),
+    QuoteStyle::literal('‚', "‘’"),
+    QuoteStyle::literal('’', "’"),
 ];
 
-impl Quote {
+impl QuoteStyle {
     const fn with_escapes(opens: char, closes: &'static str) -> Self {
         Self {
             opens,
@@ -112,13 +112,13 @@ pub fn word(text: &str, end: Option<char>) -> Result<(Vec<u8>, &str), String> {
     Ok((text[..len].into(), &text[len..]))
 }
 
-fn opened(text: &str) -> Option<&'static Quote> {
+fn opened(text: &str) -> Option<&'static QuoteStyle> {
     let first = text.chars().next()?;
     QUOTES.iter().find(|quote| quote.opens == first)
 }
 
 /// Parses a quoted string and returns its contents and the remaining text.
-fn quoted<'a>(text: &'a str, quote: &Quote) -> Result<(Vec<u8>, &'a str), String> {
+fn quoted<'a>(text: &'a str, quote: &QuoteStyle) -> Result<(Vec<u8>, &'a str), String> {
     let mut word = Vec::new();
     let mut rest = &text[quote.opens.len_utf8()..];
     while let Some(letter) = rest.chars().next() {

@@ -11,7 +11,7 @@ use crate::metrics::{CommandTimer, RaftMetrics};
 use crate::raft::{Payload, RaftEntry, RaftLogId, RaftMembership, RaftStoredMembership, to_position};
 use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_command::{Entry, LogIndex, MemberId, Term, Ticket};
-use almadia_store::{Outcome, Store, Unreadable};
+use almadia_store::{Outcome, Store, UnreadableValueError};
 use futures_util::future::BoxFuture;
 use openraft::EntryPayload;
 use std::io;
@@ -223,7 +223,7 @@ impl Applier {
         let outcome = loop {
             match self.store.try_apply_entry(index, term, content, is_awaited) {
                 Ok(outcome) => break outcome,
-                Err(Unreadable) if started_at.elapsed() < UNREADABLE_MAX => {
+                Err(UnreadableValueError) if started_at.elapsed() < UNREADABLE_MAX => {
                     tokio::time::sleep(UNREADABLE_PAUSE).await
                 }
                 Err(error) => return Err(io::Error::other(error)),
@@ -241,7 +241,7 @@ impl Applier {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::openraft_tests::NoCallers;
+    use crate::openraft_tests::NoopApplySink;
     use crate::raft::from_position;
     use crate::settings::Settings;
     use almadia_command::{Compact, Kind, Put};
@@ -263,7 +263,13 @@ mod tests {
             store.apply(LogIndex(index), Term(1), &kind.into());
         }
         let liveness = Arc::new(Liveness::new(Settings::default()));
-        let mut applier = Applier::new(store, MemberId(1), Arc::new(NoCallers), Arc::default(), liveness);
+        let mut applier = Applier::new(
+            store,
+            MemberId(1),
+            Arc::new(NoopApplySink),
+            Arc::default(),
+            liveness,
+        );
         let blank = |index| RaftEntry {
             log_id: from_position(LogIndex(index), Term(1)).unwrap(),
             payload: EntryPayload::Blank,

@@ -6,7 +6,7 @@
 
 use crate::error::ConsensusStopped;
 use crate::membership::{self, ClusterMember};
-use crate::raft::{CommittedLeader, RaftMembership, RaftStoredMembership, Types, to_index, to_position};
+use crate::raft::{CommittedLeader, RaftMembership, RaftStoredMembership, TypeConfig, to_index, to_position};
 use crate::raft_handle::RaftHandle;
 use almadia_command::membership::MemberInfo;
 use almadia_command::planted::{Bug, planted};
@@ -298,7 +298,7 @@ fn replace_membership(
         .map_err(|error| ChangeError::Again(error.to_string()))
 }
 
-fn to_change_error(error: ClientWriteError<Types>) -> ChangeError {
+fn to_change_error(error: ClientWriteError<TypeConfig>) -> ChangeError {
     match error {
         ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_) => {
             ChangeError::NotLeader

@@ -1,6 +1,6 @@
 //! Sets the cluster clock from the voters' wall clocks while this member is the leader.
 
-use crate::clock::rules::{AGREEMENT_MS, ClockRules, Round};
+use crate::clock::rules::{AGREEMENT_MS, ClockRules, ClockSyncRound};
 use crate::clock::{STAMP_WAIT_MAX, to_ms};
 use crate::idle::Ticker;
 use crate::raft_handle::RaftHandle;
@@ -46,7 +46,7 @@ pub(crate) async fn run(handle: RaftHandle, ticker: Ticker) {
 fn compare_clocks(handle: &RaftHandle, rules: &mut ClockRules, term: Term, is_overdue: bool) -> bool {
     let (clock, anchor, view) = (handle.clock(), handle.clock().anchor(), handle.view());
     let membership = handle.raft.metrics().borrow_watched().membership_config.clone();
-    let mut round = Round {
+    let mut round = ClockSyncRound {
         voters_count: 0,
         readings: Vec::new(),
         is_overdue,

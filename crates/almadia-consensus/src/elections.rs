@@ -7,7 +7,7 @@
 //! those while an election is in progress.
 
 use crate::liveness::{LeaderLossCause, Liveness};
-use crate::raft::{MetricsReceiver, Types};
+use crate::raft::{MetricsReceiver, TypeConfig};
 use crate::saved_term::SavedTerm;
 use crate::state_machine::Raft;
 use almadia_command::{MemberId, Term};
@@ -107,12 +107,12 @@ pub async fn campaign_after_leader_exit(
 }
 
 /// Returns the current term if `peer` is the known leader.
-fn led_by(peer: MemberId, metrics: &RaftMetrics<Types>) -> Option<u64> {
+fn led_by(peer: MemberId, metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
     (metrics.current_leader == Some(peer.0)).then_some(metrics.current_term)
 }
 
 /// Returns how many voters campaign before this member after `leader` exits, or `None` if it is not a voter.
-fn campaign_rank(leader: MemberId, metrics: &RaftMetrics<Types>) -> Option<u32> {
+fn campaign_rank(leader: MemberId, metrics: &RaftMetrics<TypeConfig>) -> Option<u32> {
     let mut others = metrics.membership_config.voter_ids().filter(|id| *id != leader.0);
     others
         .position(|id| id == metrics.id)

@@ -48,7 +48,7 @@ pub(crate) struct GroupCommit {
 impl GroupCommit {
     pub(crate) fn start(raft: Raft, delay: BatchDelay) -> Self {
         let (tx, rx) = mpsc::channel(QUEUED_BATCHES_MAX);
-        tokio::spawn(run(raft, rx, GroupRule::new(delay)));
+        tokio::spawn(run(raft, rx, GroupCommitPolicy::new(delay)));
         Self { tx, delay }
     }
 
@@ -60,7 +60,7 @@ impl GroupCommit {
     }
 }
 
-async fn run(raft: Raft, mut rx: mpsc::Receiver<ProposalBatch>, mut rule: GroupRule) -> Option<()> {
+async fn run(raft: Raft, mut rx: mpsc::Receiver<ProposalBatch>, mut rule: GroupCommitPolicy) -> Option<()> {
     let mut group = Vec::new();
     loop {
         let idle_since = Instant::now();
@@ -98,7 +98,7 @@ async fn append(raft: &Raft, group: &mut Vec<ProposalBatch>) -> Option<()> {
 
 /// Decides how long a group waits for further batches. It reads no clock.
 #[derive(Debug)]
-struct GroupRule {
+struct GroupCommitPolicy {
     delay: BatchDelay,
     /// The number of proposals of each member in this group.
     present: BTreeMap<MemberId, usize>,
@@ -109,7 +109,7 @@ struct GroupRule {
     bytes: usize,
 }
 
-impl GroupRule {
+impl GroupCommitPolicy {
     fn new(delay: BatchDelay) -> Self {
         Self {
             delay,
@@ -163,7 +163,7 @@ mod tests {
     use almadia_command::Ticket;
 
     /// Adds `(member, size)` batches to a new group and returns the delay in milliseconds after each one.
-    fn waits(rule: &mut GroupRule, pause_ms: u64, batches: &[(u64, usize)]) -> Vec<u128> {
+    fn waits(rule: &mut GroupCommitPolicy, pause_ms: u64, batches: &[(u64, usize)]) -> Vec<u128> {
         rule.begin(Duration::from_millis(pause_ms));
         let batch = |&(member, count)| vec![Proposal::new(MemberId(member), Ticket(0), b""); count];
         batches
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn group_waits_for_members_busy_in_previous_group() {
-        let rule = &mut GroupRule::new(BatchDelay::default());
+        let rule = &mut GroupCommitPolicy::new(BatchDelay::default());
         let all = [(1, 20), (2, 20), (3, 4), (4, 3)];
         for _ in 0..=REPEATS_MIN {
             assert_eq!(waits(rule, 1, &all), [0, 0, 0, 0]);
@@ -189,7 +189,7 @@ mod tests {
         for (delay_ms, pause_ms, count, expected) in
             [(4, 1, 20, 4), (4, 1, 256, 0), (4, 50, 20, 0), (0, 1, 20, 0)]
         {
-            let rule = &mut GroupRule::new(BatchDelay::new(Duration::from_millis(delay_ms)).unwrap());
+            let rule = &mut GroupCommitPolicy::new(BatchDelay::new(Duration::from_millis(delay_ms)).unwrap());
             for _ in 0..=REPEATS_MIN {
                 waits(rule, 1, &[(1, 20)]);
             }
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn group_does_not_wait_for_irregular_batches() {
-        let rule = &mut GroupRule::new(BatchDelay::default());
+        let rule = &mut GroupCommitPolicy::new(BatchDelay::default());
         for size in [20, 14, 15, 22, 22, 17, 25] {
             assert_eq!(waits(rule, 1, &[(1, size), (2, size)]), [0, 0]);
         }

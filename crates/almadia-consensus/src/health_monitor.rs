@@ -2,7 +2,7 @@
 
 use crate::consensus::Consensus;
 use crate::error::ConsensusStopped;
-use crate::liveness::{Health, HealthProblem, Placement, Resources, TransferReason, health};
+use crate::liveness::{Health, HealthProblem, LeaderPlacement, Resources, TransferReason, health};
 use crate::raft_handle::RaftHandle;
 use crate::transfer::transfer_to;
 use crate::voters::{has_healthy_majority_of_peers, responsive_voters, update_quorum_health};
@@ -23,7 +23,7 @@ pub struct HealthMonitor {
     stalled_until: Option<Instant>,
     /// The term that `placement` has observed.
     term: Term,
-    placement: Placement,
+    placement: LeaderPlacement,
     transferred_at: Option<Instant>,
 }
 
@@ -37,7 +37,7 @@ impl HealthMonitor {
             handle: consensus.handle,
             stalled_until: None,
             term: Term(0),
-            placement: Placement::default(),
+            placement: LeaderPlacement::default(),
             transferred_at: None,
         }
     }
@@ -83,7 +83,7 @@ impl HealthMonitor {
 
     async fn place_leader(&mut self, term: Term, health: &Health) -> Result<(), ConsensusStopped> {
         if self.term != term {
-            (self.term, self.placement, self.transferred_at) = (term, Placement::default(), None);
+            (self.term, self.placement, self.transferred_at) = (term, LeaderPlacement::default(), None);
         }
         let handle = &self.handle;
         let Some(quorum) = handle.liveness.quorum() else {

@@ -14,7 +14,7 @@ use crate::state_machine::{Raft, RaftSnapshot, SnapshotData};
 use crate::storage_thread::StorageHandle;
 use crate::wire::append::{decode_batch, encode_response};
 use crate::wire::snapshot;
-use crate::wire::snapshot::{FrameKind, Receipt, ReceiptKind, SnapshotFrame};
+use crate::wire::snapshot::{FrameKind, SnapshotAck, SnapshotAckKind, SnapshotFrame};
 use almadia_command::MemberId;
 use almadia_command::planted::{Bug, planted};
 use almadia_store::disk::{DiskStore, MANIFEST_BYTES_MAX, SnapshotSink, SpaceShortage};
@@ -95,13 +95,13 @@ pub async fn serve_append(
 /// Ensures that one snapshot is received at a time, because they share a directory. A newer snapshot cancels an older one that is
 /// still in transfer, and waits until that one is cancelled or installed.
 #[derive(Clone, Default)]
-pub struct SnapshotReceptions {
+pub struct InboundSnapshots {
     newest: Arc<watch::Sender<u64>>,
     exclusive: Arc<tokio::sync::Mutex<()>>,
     shortage_logged: Arc<std::sync::Mutex<Option<tokio::time::Instant>>>,
 }
 
-impl SnapshotReceptions {
+impl InboundSnapshots {
     /// Returns true at most once a minute, because the leader retries an oversized snapshot every second.
     fn may_log_shortage(&self) -> bool {
         let mut logged = self
@@ -127,7 +127,7 @@ impl SnapshotReceptions {
 pub async fn serve_snapshot(
     raft: Raft,
     keeper: StorageHandle,
-    receptions: SnapshotReceptions,
+    receptions: InboundSnapshots,
     from: MemberId,
     mut pipe: Pipe,
 ) {
@@ -139,12 +139,12 @@ pub async fn serve_snapshot(
         _ = newer.changed() => return,
     };
     let receipt = match receive_and_install(&raft, &keeper, &mut pipe, newer).await {
-        Ok(vote) => ReceiptKind::Done((&vote).into()).into(),
-        Err(Rejection::Failed(reason)) => {
+        Ok(vote) => SnapshotAckKind::Done((&vote).into()).into(),
+        Err(SnapshotRejection::Failed(reason)) => {
             tracing::warn!(peer = %from, reason, "failed to receive a snapshot; the leader will send it again");
-            ReceiptKind::Failed(reason).into()
+            SnapshotAckKind::Failed(reason).into()
         }
-        Err(Rejection::NoSpace(shortage)) => {
+        Err(SnapshotRejection::NoSpace(shortage)) => {
             if receptions.may_log_shortage() {
                 tracing::error!(
                     peer = %from,
@@ -154,9 +154,10 @@ pub async fn serve_snapshot(
                      replace the member. The leader compacts automatically if that is enough and --auto-compaction-retention is not set"
                 );
             }
-            Receipt {
+            SnapshotAck {
                 available_bytes: Some(shortage.available_bytes),
-                ..ReceiptKind::Failed("the snapshot does not fit on the receiver's volume".to_owned()).into()
+                ..SnapshotAckKind::Failed("the snapshot does not fit on the receiver's volume".to_owned())
+                    .into()
             }
         }
     };
@@ -165,12 +166,12 @@ pub async fn serve_snapshot(
 }
 
 /// Why a snapshot was not installed.
-enum Rejection {
+enum SnapshotRejection {
     NoSpace(SpaceShortage),
     Failed(String),
 }
 
-impl From<String> for Rejection {
+impl From<String> for SnapshotRejection {
     fn from(reason: String) -> Self {
         Self::Failed(reason)
     }
@@ -181,7 +182,7 @@ async fn receive_and_install(
     keeper: &StorageHandle,
     pipe: &mut Pipe,
     mut newer: watch::Receiver<u64>,
-) -> Result<RaftVote, Rejection> {
+) -> Result<RaftVote, SnapshotRejection> {
     let (vote, sink) = tokio::select! {
         received = receive_snapshot(keeper, pipe) => received?,
         _ = newer.changed() => return Err("a newer snapshot takes its place".to_owned().into()),
@@ -192,7 +193,7 @@ async fn receive_and_install(
 async fn receive_snapshot(
     keeper: &StorageHandle,
     pipe: &mut Pipe,
-) -> Result<(RaftVote, SnapshotSink), Rejection> {
+) -> Result<(RaftVote, SnapshotSink), SnapshotRejection> {
     let FrameKind::Header(header) = next_frame(pipe).await? else {
         return Err("protocol error: the snapshot does not start with a header"
             .to_owned()
@@ -206,16 +207,16 @@ async fn receive_snapshot(
             return Ok(sink);
         };
         sink.discard();
-        Err(Rejection::NoSpace(shortage))
+        Err(SnapshotRejection::NoSpace(shortage))
     };
     let sink = keeper.run(resume).await.map_err(to_text)??;
     let (file, offset) = sink.next().unwrap_or((sink.files().len(), 0));
     let file = u32::try_from(file).map_err(to_text)?;
-    let receipt = Receipt {
+    let receipt = SnapshotAck {
         received: (0..sink.files().len())
             .filter_map(|file| sink.received(file))
             .collect(),
-        ..ReceiptKind::ResumeAt(snapshot::FileOffset { file, offset }).into()
+        ..SnapshotAckKind::ResumeAt(snapshot::FileOffset { file, offset }).into()
     };
     reply(pipe, receipt).await?;
     let mut sink = receive_files(keeper, pipe, sink).await?;
@@ -321,7 +322,7 @@ async fn next_frame(pipe: &mut Pipe) -> Result<FrameKind, String> {
         .ok_or_else(|| "protocol error: received an empty snapshot frame".to_owned())
 }
 
-async fn reply(pipe: &Pipe, receipt: Receipt) -> Result<(), String> {
+async fn reply(pipe: &Pipe, receipt: SnapshotAck) -> Result<(), String> {
     let frame = receipt.encode_to_vec().into();
     pipe.send
         .send(frame)

@@ -8,7 +8,7 @@
 //! - A member that restarts has forgotten its last heartbeat: it delays votes for one lease
 //!   ([`RestartVoteDelay`](crate::elections::RestartVoteDelay)).
 //! - Other members, and their clients, may learn that an entry is committed before this one has applied it: the highest position
-//!   that was ever sent is kept ([`Announcements`]), and a reader that relies on the lease must have applied that far.
+//!   that was ever sent is kept ([`SentLeaderState`]), and a reader that relies on the lease must have applied that far.
 //!
 //! The lease is never extended for slow disks or links: it starts at the heartbeat's send time, however late the reply.
 //!
@@ -37,15 +37,15 @@ pub struct LeadershipProof {
 
 /// The highest commit index and the last leadership transfer that this member has sent to its peers.
 #[derive(Clone, Debug, Default)]
-pub struct Announcements(Arc<AnnouncementsInner>);
+pub struct SentLeaderState(Arc<SentLeaderStateInner>);
 
 #[derive(Debug, Default)]
-struct AnnouncementsInner {
+struct SentLeaderStateInner {
     committed: AtomicU64,
     transfer_term: AtomicU64,
 }
 
-impl Announcements {
+impl SentLeaderState {
     /// Records a commit index. Must be called before it is sent to a peer.
     pub fn record_commit(&self, index: LogIndex) {
         self.0.committed.fetch_max(index.0, Ordering::SeqCst);
@@ -72,7 +72,7 @@ impl Announcements {
 pub struct LeaderLease {
     own: MemberId,
     metrics: MetricsReceiver,
-    announced: Announcements,
+    announced: SentLeaderState,
     saved_term: SavedTerm,
     liveness: Arc<Liveness>,
 }
@@ -82,7 +82,7 @@ impl LeaderLease {
     pub fn new(
         own: MemberId,
         raft: &Raft,
-        announced: Announcements,
+        announced: SentLeaderState,
         saved_term: SavedTerm,
         liveness: Arc<Liveness>,
     ) -> Self {

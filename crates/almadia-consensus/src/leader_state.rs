@@ -4,7 +4,7 @@
 //! only with the term or the leader. [`RaftStatus`] adds the role and the membership, and is for monitoring only.
 
 use crate::metrics::RaftMetrics;
-use crate::raft::{Types, to_position};
+use crate::raft::{TypeConfig, to_position};
 use crate::saved_term::SavedTerm;
 use crate::state_machine::Raft;
 use almadia_command::{LogIndex, MemberId, Term};
@@ -140,7 +140,7 @@ fn superseded(status: RaftStatus, saved_term: Term) -> RaftStatus {
     }
 }
 
-fn status_of(metrics: &openraft::metrics::RaftServerMetrics<Types>) -> RaftStatus {
+fn status_of(metrics: &openraft::metrics::RaftServerMetrics<TypeConfig>) -> RaftStatus {
     RaftStatus {
         role: match metrics.state {
             ServerState::Leader => Role::Leader,

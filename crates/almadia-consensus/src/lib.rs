@@ -102,7 +102,7 @@ pub use batch_delay::BatchDelay;
 pub use change::{AppliedMembership, ChangeError, MemberChange, MemberProgress, MembershipView};
 pub use clock::{ClusterClock, WallClock};
 pub use cluster_version::ClusterVersionStatus;
-pub use consensus::{Consensus, Parts, StartOptions};
+pub use consensus::{Consensus, ConsensusDependencies, StartOptions};
 pub use error::{ConsensusStopped, ReadIndexError};
 pub use health_monitor::HealthMonitor;
 pub use leader_lease::LeadershipProof;

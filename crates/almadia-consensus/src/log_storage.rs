@@ -6,7 +6,7 @@
 use crate::entry::{from_wal_entry, to_entry};
 use crate::liveness::Liveness;
 use crate::metrics::RaftMetrics;
-use crate::raft::{RaftEntry, RaftLogId, RaftVote, Types, from_position, from_vote};
+use crate::raft::{RaftEntry, RaftLogId, RaftVote, TypeConfig, from_position, from_vote};
 use crate::raft::{to_index, to_position, to_vote};
 use crate::saved_term::SavedTerm;
 use crate::state_machine::NewestCheckpoint;
@@ -123,10 +123,10 @@ async fn synced(call: impl FnOnce(Box<dyn FnOnce(Result<(), WalError>) + Send>))
     }
 }
 
-impl RaftLogStorage<Types> for LogStorage {
+impl RaftLogStorage<TypeConfig> for LogStorage {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         let position = |id: Option<LogId>| id.and_then(|id| from_position(id.index, id.term));
         Ok(LogState {
             last_purged_log_id: position(self.wal.purged()),
@@ -173,7 +173,7 @@ impl RaftLogStorage<Types> for LogStorage {
         Ok(committed.and_then(|id| from_position(id.index, id.term)))
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<(), io::Error>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -220,7 +220,7 @@ impl RaftLogStorage<Types> for LogStorage {
     }
 }
 
-impl RaftLogReader<Types> for LogStorage {
+impl RaftLogReader<TypeConfig> for LogStorage {
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<RaftEntry>, io::Error>
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,

@@ -9,8 +9,8 @@ use crate::liveness::Liveness;
 use crate::log_storage::LogStorage;
 use crate::membership::decode_stored;
 use crate::network::{DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
-use crate::outbound::{Outbound, PeerClient, StateSource};
-use crate::raft::{RaftEntry, RaftLogId, RaftVote, Types, from_position, to_vote};
+use crate::outbound::{OutboundSnapshotSource, PeerClient, PeerClientFactory};
+use crate::raft::{RaftEntry, RaftLogId, RaftVote, TypeConfig, from_position, to_vote};
 use crate::settings::Settings;
 use crate::state_machine::{Raft, RaftSnapshot, SnapshotData, StateMachine};
 use crate::storage_thread::{NewestView, StorageHandle};
@@ -52,7 +52,7 @@ const JOB_TIME: Duration = Duration::from_secs(1);
 #[tokio::test(start_paused = true)]
 async fn committed_vote_of_current_term_does_not_cancel_pre_vote() {
     let term_after_round = async |rejection_term, is_guarded| {
-        let peers = Peers {
+        let peers = MockPeers {
             rejection: vote(rejection_term, 3, true),
         };
         let (raft, _) = start(peers, is_guarded).await;
@@ -109,7 +109,7 @@ async fn consensus_thread_reads_only_in_memory_entries() {
 
 /// Returns a member with two appends queued behind a slow snapshot installation, and a newer snapshot.
 async fn start_with_queued_appends(leader: RaftVote) -> (Raft, RaftSnapshot) {
-    let (raft, keeper) = start(Peers { rejection: leader }, true).await;
+    let (raft, keeper) = start(MockPeers { rejection: leader }, true).await;
     let (older, newer) = (snapshot(&keeper, 5, 1).await, snapshot(&keeper, 20, 2).await);
     let installing = raft.clone();
     tokio::spawn(async move { install(&installing, leader, older).await });
@@ -139,19 +139,19 @@ async fn snapshot(keeper: &StorageHandle, index: u64, term: u64) -> RaftSnapshot
 }
 
 /// Starts openraft on real storage. The member has voted for member 3 in term 1 but has not seen the election result.
-async fn start(peers: Peers, is_guarded: bool) -> (Raft, StorageHandle) {
+async fn start(peers: MockPeers, is_guarded: bool) -> (Raft, StorageHandle) {
     let (keeper, store) = empty_store();
     let keeper = StorageHandle::spawn_slow(keeper, || JOB_TIME);
     let liveness = Arc::new(Liveness::new(Settings::default()));
     let (machine, view) = state_machine(store, keeper.clone());
     let log = log_storage(&machine, liveness.clone());
-    let state = StateSource {
+    let state = OutboundSnapshotSource {
         keeper: keeper.clone(),
         newest: NewestView::new(move || view.load_full()),
         purge_guards: Default::default(),
         shortage: Default::default(),
     };
-    let outbound = Outbound::new(
+    let outbound = PeerClientFactory::new(
         OWN,
         Arc::new(peers),
         state,
@@ -172,7 +172,7 @@ async fn start(peers: Peers, is_guarded: bool) -> (Raft, StorageHandle) {
 fn state_machine(store: Store, keeper: StorageHandle) -> (StateMachine, Arc<ArcSwap<View>>) {
     let runtime = tokio::runtime::Handle::current();
     let liveness = Arc::new(Liveness::new(Settings::default()));
-    let applier = crate::applier::Applier::new(store, OWN, Arc::new(NoCallers), Arc::default(), liveness);
+    let applier = crate::applier::Applier::new(store, OWN, Arc::new(NoopApplySink), Arc::default(), liveness);
     StateMachine::new(applier, keeper, runtime).unwrap()
 }
 
@@ -225,9 +225,9 @@ fn vote(term: u64, member: u64, committed: bool) -> RaftVote {
     .into()
 }
 
-pub(crate) struct NoCallers;
+pub(crate) struct NoopApplySink;
 
-impl ApplySink for NoCallers {
+impl ApplySink for NoopApplySink {
     fn applied(&self, _: AppliedBatch) {}
 
     fn may_await(&self, _: Ticket) -> bool {
@@ -237,13 +237,13 @@ impl ApplySink for NoCallers {
 
 /// Mock peers: member 2 rejects a pre-vote immediately, and member 3 grants it shortly afterwards.
 #[derive(Clone, Copy)]
-struct Peers {
+struct MockPeers {
     /// The vote in the rejection.
     rejection: RaftVote,
 }
 
-impl Peers {
-    async fn respond(self, peer: u64) -> VoteResponse<Types> {
+impl MockPeers {
+    async fn respond(self, peer: u64) -> VoteResponse<TypeConfig> {
         let last = Some(log_id(LAST_INDEX, 1));
         if peer == 2 {
             return VoteResponse::new(self.rejection, last, false);
@@ -253,7 +253,7 @@ impl Peers {
     }
 }
 
-impl PeerNetwork for Peers {
+impl PeerNetwork for MockPeers {
     fn dial(&self, to: PeerAddress, _: Lane) -> DialFuture {
         let (peers, (pipe, mut peer)) = (*self, Pipe::pair());
         tokio::spawn(async move {
@@ -275,18 +275,18 @@ impl PeerNetwork for Peers {
 
 /// A network that delivers only pre-votes.
 struct PreVoteNetwork {
-    outbound: Outbound,
+    outbound: PeerClientFactory,
     /// If set, responses from these peers bypass [`PeerClient`] and its workaround.
-    unguarded: Option<Peers>,
+    unguarded: Option<MockPeers>,
 }
 
 struct PreVoteClient {
     target: u64,
     client: PeerClient,
-    unguarded: Option<Peers>,
+    unguarded: Option<MockPeers>,
 }
 
-impl RaftNetworkFactory<Types> for PreVoteNetwork {
+impl RaftNetworkFactory<TypeConfig> for PreVoteNetwork {
     type Network = PreVoteClient;
 
     async fn new_client(&mut self, target: u64, node: &MemberInfo) -> PreVoteClient {
@@ -298,33 +298,35 @@ impl RaftNetworkFactory<Types> for PreVoteNetwork {
     }
 }
 
-impl RaftNetworkV2<Types> for PreVoteClient {
+impl RaftNetworkV2<TypeConfig> for PreVoteClient {
     type SnapshotData = SnapshotData;
 
     async fn pre_vote(
         &mut self,
-        request: VoteRequest<Types>,
+        request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         match self.unguarded {
             Some(peers) => Ok(peers.respond(self.target).await),
-            None => openraft::network::NetVote::<Types>::pre_vote(&mut self.client, request, option).await,
+            None => {
+                openraft::network::NetVote::<TypeConfig>::pre_vote(&mut self.client, request, option).await
+            }
         }
     }
 
     async fn vote(
         &mut self,
-        _: VoteRequest<Types>,
+        _: VoteRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         Err(RPCError::Unreachable(Unreachable::from_string("not delivered")))
     }
 
     async fn append_entries(
         &mut self,
-        _: AppendEntriesRequest<Types>,
+        _: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         unreachable!("the member never leads")
     }
 
@@ -334,7 +336,7 @@ impl RaftNetworkV2<Types> for PreVoteClient {
         _: RaftSnapshot,
         _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         unreachable!("the member never leads")
     }
 }

@@ -27,13 +27,13 @@ pub struct PurgeGuards(Arc<Mutex<GuardTable>>);
 #[derive(Debug, Default)]
 struct GuardTable {
     next: u64,
-    transfers: BTreeMap<u64, Transfer>,
+    transfers: BTreeMap<u64, GuardedTransfer>,
     /// The requested purge index and the time since which a purge has been pending.
     requested: Option<(LogIndex, Instant)>,
 }
 
 #[derive(Debug)]
-struct Transfer {
+struct GuardedTransfer {
     snapshot_index: LogIndex,
     /// Expiry time, set once the transfer has completed.
     until: Option<Instant>,
@@ -54,7 +54,7 @@ impl PurgeGuards {
         table.next += 1;
         table.transfers.insert(
             number,
-            Transfer {
+            GuardedTransfer {
                 snapshot_index,
                 until: None,
             },

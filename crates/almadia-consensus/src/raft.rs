@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 /// The type configuration for openraft.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Types;
+pub struct TypeConfig;
 
-impl openraft::RaftTypeConfig for Types {
+impl openraft::RaftTypeConfig for TypeConfig {
     type D = Payload;
     type R = ();
     type NodeId = u64;
@@ -42,13 +42,13 @@ impl openraft::RaftTypeConfig for Types {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-pub type MetricsReceiver = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;
-pub type RaftEntry = openraft::type_config::alias::EntryOf<Types>;
-pub type RaftLogId = openraft::type_config::alias::LogIdOf<Types>;
-pub type RaftVote = openraft::type_config::alias::VoteOf<Types>;
+pub type MetricsReceiver = openraft::type_config::alias::WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>;
+pub type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
+pub type RaftLogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
+pub type RaftVote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub type RaftMembership = openraft::Membership<u64, MemberInfo>;
-pub type RaftStoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
-pub type RaftSnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
+pub type RaftStoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
+pub type RaftSnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub type CommittedLeader = <leader_id_std::LeaderId<u64, u64> as openraft::vote::RaftLeaderId>::Committed;
 
 /// A proposal as an openraft entry payload.
@@ -89,11 +89,11 @@ impl<T> RejectionResponder<T> {
     }
 }
 
-impl<T: Send + 'static> Responder<Types, T> for RejectionResponder<T> {
+impl<T: Send + 'static> Responder<TypeConfig, T> for RejectionResponder<T> {
     fn on_complete(self, result: T) {
         // openraft asks for a responder of any T and uses it with this one only.
         let refused = (&result as &dyn Any)
-            .downcast_ref::<ClientWriteResult<Types>>()
+            .downcast_ref::<ClientWriteResult<TypeConfig>>()
             .is_some_and(|result| matches!(result, Err(ClientWriteError::ForwardToLeader(_))));
         if refused {
             self.rejections.refused(self.ticket);

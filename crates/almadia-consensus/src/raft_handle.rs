@@ -6,7 +6,7 @@ use crate::leader_state::LeaderState;
 use crate::liveness::{HeartbeatResponse, Liveness};
 use crate::membership::{ClusterMember, list};
 use crate::raft::{
-    CommittedLeader, Payload, RejectionResponder, RejectionSink, Types, to_index, to_position,
+    CommittedLeader, Payload, RejectionResponder, RejectionSink, TypeConfig, to_index, to_position,
 };
 use crate::state_machine::Raft;
 use almadia_command::{Actor, Control, ControlKind, Entry, LogIndex, MemberId, Proposal, Term, Ticket};
@@ -37,15 +37,15 @@ pub struct Progress {
 
 /// Records that an entry was certainly not appended.
 #[derive(Debug, Default)]
-pub(crate) struct Rejection(AtomicBool);
+pub(crate) struct RejectionFlag(AtomicBool);
 
-impl Rejection {
+impl RejectionFlag {
     pub(crate) fn has_happened(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-impl RejectionSink for Rejection {
+impl RejectionSink for RejectionFlag {
     fn refused(&self, _: Ticket) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -106,7 +106,7 @@ impl RaftHandle {
         let metrics = metrics.borrow_watched();
         let is_alone = || metrics.membership_config.voter_ids().eq([self.own.0]);
         let acked = metrics.last_quorum_acked.as_ref();
-        acked.is_some_and(|acked| Types::now() < **acked + age_max) || is_alone()
+        acked.is_some_and(|acked| TypeConfig::now() < **acked + age_max) || is_alone()
     }
 
     pub(crate) fn last_heartbeat(&self, peer: u64, term: Term) -> Option<HeartbeatResponse> {
@@ -139,11 +139,11 @@ impl RaftHandle {
         kind: ControlKind,
         author: Bytes,
         time_ms: u64,
-    ) -> Result<Arc<Rejection>, ConsensusStopped> {
+    ) -> Result<Arc<RejectionFlag>, ConsensusStopped> {
         let mut entry = Entry::from(Control::from(kind)).with_author(author);
         entry.command.actor = Some(Actor::internal());
         let proposal = Proposal::with_time(MemberId(0), Ticket(0), &entry.encode_bytes(), time_ms);
-        let rejection = Arc::<Rejection>::default();
+        let rejection = Arc::<RejectionFlag>::default();
         let responder = RejectionResponder::new(proposal.ticket(), rejection.clone());
         let write = self
             .raft

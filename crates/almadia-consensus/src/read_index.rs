@@ -9,7 +9,7 @@
 //! runtime that first used it, which in a three-member cluster is the client runtime.
 
 use crate::error::{ReadIndexError, ended};
-use crate::leader_lease::Announcements;
+use crate::leader_lease::SentLeaderState;
 use crate::liveness;
 use crate::outbound::ControlLinks;
 use crate::raft::{RaftStoredMembership, to_index, to_position};
@@ -31,7 +31,7 @@ use std::time::Duration;
 pub(crate) struct ReadIndexService {
     handle: RaftHandle,
     saved_term: SavedTerm,
-    announced: Announcements,
+    announced: SentLeaderState,
     read_links: ControlLinks,
     rounds: ReadRounds,
 }
@@ -40,7 +40,7 @@ impl ReadIndexService {
     pub(crate) fn new(
         handle: RaftHandle,
         saved_term: SavedTerm,
-        announced: Announcements,
+        announced: SentLeaderState,
         read_links: ControlLinks,
     ) -> Self {
         Self {

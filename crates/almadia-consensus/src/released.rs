@@ -21,6 +21,9 @@ pub use crate::{
     StorageHandle as KeeperHandle, StorageStopped as KeeperGone,
 };
 
+#[doc(hidden)]
+pub use crate::ConsensusDependencies as Parts;
+
 impl Consensus {
     #[doc(hidden)]
     pub fn roster(&self) -> Roster {

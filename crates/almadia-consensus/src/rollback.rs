@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard};
 
 /// Tracks log rollbacks, both of followers and of this member.
 #[derive(Debug, Default)]
-pub(crate) struct Rollbacks(Mutex<RollbackState>);
+pub(crate) struct RollbackTracker(Mutex<RollbackState>);
 
 #[derive(Debug, Default)]
 struct RollbackState {
@@ -27,7 +27,7 @@ struct Acknowledgement {
     is_loss_logged: bool,
 }
 
-impl Rollbacks {
+impl RollbackTracker {
     /// Records an acknowledgement, and returns the peer's highest one in this term.
     pub(crate) fn record_acknowledged(
         &self,

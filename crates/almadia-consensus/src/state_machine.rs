@@ -9,7 +9,8 @@ use crate::liveness::Liveness;
 use crate::membership::decode_stored;
 use crate::metrics::RaftMetrics;
 use crate::raft::{
-    Payload, RaftEntry, RaftLogId, RaftSnapshotMeta, RaftStoredMembership, Types, from_position, to_position,
+    Payload, RaftEntry, RaftLogId, RaftSnapshotMeta, RaftStoredMembership, TypeConfig, from_position,
+    to_position,
 };
 use crate::storage_thread::StorageHandle;
 use almadia_command::LogIndex;
@@ -34,7 +35,7 @@ const OFFLOADED_ENTRIES_MIN: usize = 24;
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A running openraft instance with this state machine.
-pub type Raft = openraft::Raft<Types, StateMachine>;
+pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// Adapts the store to openraft's state machine interface.
 pub struct StateMachine {
@@ -103,7 +104,7 @@ impl StateMachine {
         Ok((machine, published))
     }
 
-    async fn apply_batch(&self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
+    async fn apply_batch(&self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let (entries, responders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let mut applier = self.applier.clone().lock_owned().await;
         let (first, _) = to_position(entries.first().map(|entry| &entry.log_id));
@@ -128,8 +129,8 @@ impl StateMachine {
     }
 
     /// Returns the handle that writes checkpoints.
-    pub fn checkpoints(&self) -> Checkpoints {
-        Checkpoints {
+    pub fn checkpoints(&self) -> CheckpointWriter {
+        CheckpointWriter {
             published: self.published.clone(),
             keeper: self.keeper.clone(),
             checkpoint: self.checkpoint.clone(),
@@ -137,8 +138,8 @@ impl StateMachine {
         }
     }
 
-    fn checkpointer(&self) -> Checkpointer {
-        Checkpointer {
+    fn checkpointer(&self) -> CheckpointReporter {
+        CheckpointReporter {
             checkpoint: self.checkpoint.clone(),
         }
     }
@@ -155,7 +156,7 @@ impl StateMachine {
 }
 
 fn memory_bytes(entry: &RaftEntry) -> usize {
-    size_of::<EntryResponder<Types>>()
+    size_of::<EntryResponder<TypeConfig>>()
         + match &entry.payload {
             EntryPayload::Normal(Payload(proposal)) => proposal.bytes().len(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
@@ -175,11 +176,11 @@ fn meta_of(view: &View) -> Result<RaftSnapshotMeta, io::Error> {
     })
 }
 
-pub type RaftSnapshot = openraft::type_config::alias::SnapshotOf<Types, SnapshotData>;
+pub type RaftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
-impl RaftStateMachine<Types> for StateMachine {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotData;
-    type SnapshotBuilder = Checkpointer;
+    type SnapshotBuilder = CheckpointReporter;
 
     async fn applied_state(&mut self) -> Result<(Option<RaftLogId>, RaftStoredMembership), io::Error> {
         let meta = meta_of(&self.published.load())?;
@@ -188,7 +189,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
     where
-        S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
+        S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         // Reading the entries can hang too.
@@ -208,12 +209,12 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Checkpointer> {
-        // Nothing to report before there is a checkpoint: see [`Checkpointer`].
+    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<CheckpointReporter> {
+        // Nothing to report before there is a checkpoint: see [`CheckpointReporter`].
         self.checkpoint.get().is_some().then(|| self.checkpointer())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Checkpointer {
+    async fn get_snapshot_builder(&mut self) -> CheckpointReporter {
         self.checkpointer()
     }
 
@@ -269,13 +270,13 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-/// Reports the latest checkpoint to openraft. [`Checkpoints`] writes it beforehand, because a write may fail on a full
+/// Reports the latest checkpoint to openraft. [`CheckpointWriter`] writes it beforehand, because a write may fail on a full
 /// disk and be retried, whereas an error here would stop consensus.
-pub struct Checkpointer {
+pub struct CheckpointReporter {
     checkpoint: NewestCheckpoint,
 }
 
-impl RaftSnapshotBuilder<Types> for Checkpointer {
+impl RaftSnapshotBuilder<TypeConfig> for CheckpointReporter {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
@@ -291,14 +292,14 @@ impl RaftSnapshotBuilder<Types> for Checkpointer {
 
 /// Writes checkpoints concurrently with the state machine worker. Cheap to clone.
 #[derive(Clone)]
-pub struct Checkpoints {
+pub struct CheckpointWriter {
     published: Arc<ArcSwap<View>>,
     keeper: StorageHandle,
     checkpoint: NewestCheckpoint,
     metrics: Arc<RaftMetrics>,
 }
 
-impl Checkpoints {
+impl CheckpointWriter {
     /// Writes an incremental checkpoint.
     ///
     /// # Errors

@@ -42,7 +42,7 @@ type Completion = Box<dyn FnOnce() + Send>;
 
 type JobFn = Box<dyn FnOnce(&mut DiskStore) -> Completion + Send>;
 
-enum Job {
+enum StorageJob {
     Do(JobFn),
     /// Stops the thread and responds once it has stopped.
     End(oneshot::Sender<()>),
@@ -51,7 +51,7 @@ enum Job {
 /// Queues jobs for the storage thread, which stops on request or when all handles are dropped. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct StorageHandle {
-    jobs: mpsc::Sender<Job>,
+    jobs: mpsc::Sender<StorageJob>,
     scheduler: BackgroundScheduler,
 }
 
@@ -66,15 +66,15 @@ impl StorageHandle {
     /// # Errors
     /// When the thread cannot be created.
     pub fn spawn_thread(keeper: DiskStore) -> std::io::Result<Self> {
-        let (jobs, mut queue) = mpsc::channel::<Job>(JOBS_MAX);
+        let (jobs, mut queue) = mpsc::channel::<StorageJob>(JOBS_MAX);
         std::thread::Builder::new()
             .name("keeper".to_owned())
             .spawn(move || {
                 let mut keeper = keeper;
                 while let Some(job) = queue.blocking_recv() {
                     match job {
-                        Job::Do(work) => work(&mut keeper)(),
-                        Job::End(ended) => return end(keeper, queue, ended),
+                        StorageJob::Do(work) => work(&mut keeper)(),
+                        StorageJob::End(ended) => return end(keeper, queue, ended),
                     }
                 }
             })?;
@@ -92,19 +92,19 @@ impl StorageHandle {
     /// Like [`StorageHandle::spawn_inline`], but each job takes the time that `pace` returns. The I/O happens halfway
     /// through, so a member can be killed after the write but before the caller is notified.
     pub fn spawn_slow(keeper: DiskStore, mut pace: impl FnMut() -> Duration + Send + 'static) -> Self {
-        let (jobs, mut queue) = mpsc::channel::<Job>(JOBS_MAX);
+        let (jobs, mut queue) = mpsc::channel::<StorageJob>(JOBS_MAX);
         tokio::spawn(async move {
             let mut keeper = keeper;
             while let Some(job) = queue.recv().await {
                 match job {
-                    Job::Do(work) => {
+                    StorageJob::Do(work) => {
                         let half = pace() / 2;
                         sleep_unless_zero(half).await;
                         let complete = work(&mut keeper);
                         sleep_unless_zero(half).await;
                         complete();
                     }
-                    Job::End(ended) => return end(keeper, queue, ended),
+                    StorageJob::End(ended) => return end(keeper, queue, ended),
                 }
             }
         });
@@ -135,7 +135,10 @@ impl StorageHandle {
                 let _ = tx.send(done);
             })
         });
-        self.jobs.send(Job::Do(work)).await.map_err(|_| StorageStopped)?;
+        self.jobs
+            .send(StorageJob::Do(work))
+            .await
+            .map_err(|_| StorageStopped)?;
         rx.await.map_err(|_| StorageStopped)
     }
 
@@ -172,7 +175,7 @@ impl StorageHandle {
     pub async fn end(&self) {
         let (tx, rx) = oneshot::channel();
         // If the send fails, the thread has already stopped.
-        if self.jobs.send(Job::End(tx)).await.is_ok() {
+        if self.jobs.send(StorageJob::End(tx)).await.is_ok() {
             let _ = rx.await;
         }
     }
@@ -186,7 +189,7 @@ async fn sleep_unless_zero(time: Duration) {
 }
 
 /// Rejects further jobs, and then reports that the storage thread has stopped.
-fn end(keeper: DiskStore, queue: mpsc::Receiver<Job>, ended: oneshot::Sender<()>) {
+fn end(keeper: DiskStore, queue: mpsc::Receiver<StorageJob>, ended: oneshot::Sender<()>) {
     drop((keeper, queue));
     // The caller may have given up.
     let _ = ended.send(());

@@ -18,7 +18,7 @@ use almadia_disk::{Disk, DiskError, RealDisk};
 use almadia_identity::IDENT_FILE;
 use almadia_identity::InitialState;
 use almadia_identity::restore::MemberRestoreError;
-use listing::{Contents, Listing};
+use listing::{DataDirContents, DataDirListing};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -47,7 +47,7 @@ const SET_ASIDE: &str = "set-aside";
 ///
 /// Errors are ignored here and reported at startup.
 pub fn needs_import(root: &Path) -> bool {
-    Listing::read(root).is_ok_and(|listing| listing.contents() == Contents::Etcd)
+    DataDirListing::read(root).is_ok_and(|listing| listing.contents() == DataDirContents::Etcd)
 }
 
 /// Replaces etcd's files and any older Almadia data with the output of `write`. Both are moved to `set-aside`.
@@ -59,7 +59,7 @@ pub fn import<T>(
     write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, MemberRestoreError>,
 ) -> Result<T, MemberRestoreError> {
     let _lock = RealDisk::open(root)?;
-    if Listing::read(root)?.contents() != Contents::Etcd {
+    if DataDirListing::read(root)?.contents() != DataDirContents::Etcd {
         return Err(unusable(
             root,
             "the directory changed during the import. Start the member again",
@@ -79,10 +79,10 @@ pub fn restore<T>(
     write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, MemberRestoreError>,
 ) -> Result<T, MemberRestoreError> {
     let _lock = RealDisk::open(root)?;
-    let listing = Listing::read(root)?;
+    let listing = DataDirListing::read(root)?;
     match listing.contents() {
-        Contents::Staged => steps::run(root, &steps::move_in(root)?)?,
-        Contents::MarkerRemoved | Contents::InterruptedRestore => {}
+        DataDirContents::Staged => steps::run(root, &steps::move_in(root)?)?,
+        DataDirContents::MarkerRemoved | DataDirContents::InterruptedRestore => {}
         _ => {
             if let Some(name) = listing.first_in_use() {
                 return Err(MemberRestoreError::NotEmpty(name.to_owned()));
@@ -103,7 +103,7 @@ fn replace<T>(
         let _ = steps::run(root, &steps::discard_staged());
     })?;
     steps::run(&staging, &steps::mark_unstarted(&new_id()?))?;
-    steps::run(root, &steps::commit(root, &Listing::read(root)?)?)?;
+    steps::run(root, &steps::commit(root, &DataDirListing::read(root)?)?)?;
     steps::run(root, &steps::move_in(root)?)?;
     Ok(written)
 }
@@ -111,54 +111,54 @@ fn replace<T>(
 /// Returns the path of the identity file that [`prepare`] will keep, if any.
 pub fn identity_file(root: &Path, state: InitialState) -> Option<PathBuf> {
     let staged = root.join(COMPLETE).join(IDENT_FILE);
-    match Listing::read(root).ok()?.contents() {
-        Contents::Staged if staged.exists() => Some(staged),
-        Contents::MarkerRemoved if state == InitialState::Existing => None,
+    match DataDirListing::read(root).ok()?.contents() {
+        DataDirContents::Staged if staged.exists() => Some(staged),
+        DataDirContents::MarkerRemoved if state == InitialState::Existing => None,
         _ => Some(root.join(IDENT_FILE)),
     }
 }
 
 /// Prepares a locked directory for startup: completes an interrupted replacement and rejects ambiguous contents.
 pub fn prepare(root: &Path, state: InitialState) -> Result<(), DiskError> {
-    let listing = Listing::read(root)?;
+    let listing = DataDirListing::read(root)?;
     let reason = match listing.contents() {
-        Contents::Usable => return steps::run(root, &steps::discard_staged()),
-        Contents::Staged => {
+        DataDirContents::Usable => return steps::run(root, &steps::discard_staged()),
+        DataDirContents::Staged => {
             info!("finishing an interrupted restore or import");
             return steps::run(root, &steps::move_in(root)?);
         }
         // etcd's way to replace a member. It is safe without asking: such a member serves nothing before its cluster admits it.
-        Contents::MarkerRemoved if state == InitialState::Existing => {
+        DataDirContents::MarkerRemoved if state == InitialState::Existing => {
             warn!(
                 "the marker file \"{MEMBER}\" was removed from the data directory; moving the old data to \
                  {SET_ASIDE}/ and joining as a new member"
             );
             return steps::run(root, &steps::set_aside(root, &listing)?);
         }
-        Contents::MarkerRemoved => format!(
+        DataDirContents::MarkerRemoved => format!(
             "the marker file \"{MEMBER}\" was removed, but the old data is still present, because Almadia stores \
              its data next to that file. To start without data, empty the whole directory. To keep the data, delete \
              {ID_FILE_PREFIX}*"
         ),
-        Contents::MarkerReplaced => format!(
+        DataDirContents::MarkerReplaced => format!(
             "the marker file \"{MEMBER}\" comes from another directory or an older copy. Unlike etcd's directory of \
              that name, it holds no data. To use the other data, move the file back and replace this whole \
              directory with the other one. To use this directory as it is, delete \"{MEMBER}\" and {ID_FILE_PREFIX}*"
         ),
-        Contents::Merged => format!(
+        DataDirContents::Merged => format!(
             "one data directory was copied over another (found several {ID_FILE_PREFIX}* files). Empty the \
              directory, then copy or restore again. To try the mixed data anyway, delete \"{MEMBER}\" and \
              {ID_FILE_PREFIX}*"
         ),
-        Contents::Ambiguous => format!(
+        DataDirContents::Ambiguous => format!(
             "it contains both Almadia data and etcd data (in {MEMBER}/), and either could be newer. To keep the \
              Almadia data, move {MEMBER}/ elsewhere. To start from the etcd data, move {MEMBER}/ into an empty \
              directory and set --data-dir to that directory"
         ),
-        Contents::InterruptedRestore => {
+        DataDirContents::InterruptedRestore => {
             "a restore into it was interrupted. Run the restore again, or empty the directory".to_owned()
         }
-        Contents::Etcd => format!("{MEMBER}/ contains etcd data. Run \"almadia server\" to import it"),
+        DataDirContents::Etcd => format!("{MEMBER}/ contains etcd data. Run \"almadia server\" to import it"),
     };
     Err(unusable(root, reason))
 }
@@ -175,7 +175,7 @@ pub struct Marker {
 impl Marker {
     /// Writes the marker to a directory accepted by [`prepare`]. A full disk does not prevent startup.
     pub fn write(root: &Path, disk: Arc<dyn Disk>) -> Self {
-        let written = Listing::read(root).and_then(|listing| {
+        let written = DataDirListing::read(root).and_then(|listing| {
             let id = new_id()?;
             steps::run(root, &steps::mark(&listing, &id)).map(|()| id)
         });
@@ -190,7 +190,7 @@ impl Marker {
     }
 
     fn finish(&self) -> Result<(), DiskError> {
-        let listing = Listing::read(&self.root)?;
+        let listing = DataDirListing::read(&self.root)?;
         // The operator may have removed the marker, or replaced the whole directory, while the member ran.
         if !self.id.as_ref().is_some_and(|id| listing.is_marked_with(id)) {
             return Ok(());

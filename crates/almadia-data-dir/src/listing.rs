@@ -34,7 +34,7 @@ pub(super) const LOCK: &str = "LOCK";
 
 /// The classification of a data directory's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Contents {
+pub(super) enum DataDirContents {
     /// The directory is empty, or contains Almadia data that has a matching marker or never had one.
     Usable,
     /// etcd data. It is newer than any Almadia data in the directory, because it replaced the marker.
@@ -64,7 +64,7 @@ pub(super) enum MemberEntry {
 
 /// The entries of a data directory.
 #[derive(Debug)]
-pub(super) struct Listing {
+pub(super) struct DataDirListing {
     /// The sorted entry names.
     names: Vec<String>,
     /// The names of the regular files.
@@ -74,7 +74,7 @@ pub(super) struct Listing {
     is_unstarted: bool,
 }
 
-impl Listing {
+impl DataDirListing {
     /// Lists a directory, treating a missing one as empty.
     pub(super) fn read(root: &Path) -> Result<Self, DiskError> {
         let names = names_in(root)?;
@@ -92,20 +92,22 @@ impl Listing {
         })
     }
 
-    pub(super) fn contents(&self) -> Contents {
+    pub(super) fn contents(&self) -> DataDirContents {
         let id_count = self.id_files().count();
         let is_unmarked_data = id_count == 0 && self.has_identity();
         match &self.member {
-            MemberEntry::Directory if is_unmarked_data => Contents::Ambiguous,
-            MemberEntry::Directory => Contents::Etcd,
-            _ if self.has(COMPLETE) => Contents::Staged,
-            _ if self.is_marking_interrupted() => Contents::Usable,
-            MemberEntry::File(_) if id_count > 1 => Contents::Merged,
-            MemberEntry::File(Some(id)) if self.is_marked_with(id) => Contents::Usable,
-            MemberEntry::File(_) => Contents::MarkerReplaced,
-            MemberEntry::Empty if self.has(INCOMPLETE) && !is_unmarked_data => Contents::InterruptedRestore,
-            MemberEntry::Empty if id_count > 0 => Contents::MarkerRemoved,
-            MemberEntry::Empty => Contents::Usable,
+            MemberEntry::Directory if is_unmarked_data => DataDirContents::Ambiguous,
+            MemberEntry::Directory => DataDirContents::Etcd,
+            _ if self.has(COMPLETE) => DataDirContents::Staged,
+            _ if self.is_marking_interrupted() => DataDirContents::Usable,
+            MemberEntry::File(_) if id_count > 1 => DataDirContents::Merged,
+            MemberEntry::File(Some(id)) if self.is_marked_with(id) => DataDirContents::Usable,
+            MemberEntry::File(_) => DataDirContents::MarkerReplaced,
+            MemberEntry::Empty if self.has(INCOMPLETE) && !is_unmarked_data => {
+                DataDirContents::InterruptedRestore
+            }
+            MemberEntry::Empty if id_count > 0 => DataDirContents::MarkerRemoved,
+            MemberEntry::Empty => DataDirContents::Usable,
         }
     }
 

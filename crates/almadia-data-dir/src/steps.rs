@@ -1,9 +1,9 @@
 //! Plans and executes data directory changes as sequences of crash-safe steps.
 //!
-//! Each step is durable before the next begins. After a crash at any step, [`Listing::contents`] selects the old data
+//! Each step is durable before the next begins. After a crash at any step, [`DataDirListing::contents`] selects the old data
 //! or the new data, or startup fails. A member never starts with mixed or missing data.
 
-use super::listing::{LOCK, Listing, MemberEntry, UNSTARTED_LINE, id_file, marker_text, names_in};
+use super::listing::{DataDirListing, LOCK, MemberEntry, UNSTARTED_LINE, id_file, marker_text, names_in};
 use super::{COMPLETE, ID_FILE_PREFIX, INCOMPLETE, MEMBER, NEXT_MARKER, SET_ASIDE, failed};
 use almadia_disk::DiskError;
 use almadia_disk::sync_parent;
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 /// A file system operation. Paths are absolute, or relative to the data directory.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum FileOperation {
     Write(PathBuf, String),
     Copy(PathBuf, PathBuf),
     /// Creates a directory unless it exists.
@@ -25,19 +25,19 @@ pub(super) enum Step {
 }
 
 /// Returns the steps that write a marker with a new ID.
-pub(super) fn mark(listing: &Listing, id: &str) -> Vec<Step> {
+pub(super) fn mark(listing: &DataDirListing, id: &str) -> Vec<FileOperation> {
     let mut steps = Vec::new();
     if listing.member == MemberEntry::Empty {
-        steps.push(Step::Remove(MEMBER.into()));
+        steps.push(FileOperation::Remove(MEMBER.into()));
     }
     if listing.is_marking_interrupted() {
         steps.push(rename(NEXT_MARKER, MEMBER));
     }
     steps.extend([
-        Step::Write(NEXT_MARKER.into(), marker_text(id)),
+        FileOperation::Write(NEXT_MARKER.into(), marker_text(id)),
         match listing.id_files().next() {
             Some(old) => rename(old, id_file(id)),
-            None => Step::Write(id_file(id).into(), String::new()),
+            None => FileOperation::Write(id_file(id).into(), String::new()),
         },
         rename(NEXT_MARKER, MEMBER),
     ]);
@@ -45,55 +45,55 @@ pub(super) fn mark(listing: &Listing, id: &str) -> Vec<Step> {
 }
 
 /// Returns the steps that write the initial marker of staged data.
-pub(super) fn mark_unstarted(id: &str) -> [Step; 2] {
+pub(super) fn mark_unstarted(id: &str) -> [FileOperation; 2] {
     [
-        Step::Write(id_file(id).into(), String::new()),
-        Step::Write(MEMBER.into(), format!("{}{UNSTARTED_LINE}\n", marker_text(id))),
+        FileOperation::Write(id_file(id).into(), String::new()),
+        FileOperation::Write(MEMBER.into(), format!("{}{UNSTARTED_LINE}\n", marker_text(id))),
     ]
 }
 
 /// Reverses [`mark`].
-pub(super) fn unmark(listing: &Listing) -> Vec<Step> {
+pub(super) fn unmark(listing: &DataDirListing) -> Vec<FileOperation> {
     let mut steps = vec![rename(MEMBER, NEXT_MARKER)];
-    steps.extend(listing.id_files().map(|name| Step::Remove(name.into())));
-    steps.push(Step::Remove(NEXT_MARKER.into()));
+    steps.extend(listing.id_files().map(|name| FileOperation::Remove(name.into())));
+    steps.push(FileOperation::Remove(NEXT_MARKER.into()));
     steps
 }
 
-pub(super) fn discard_staged() -> [Step; 2] {
-    [COMPLETE, INCOMPLETE].map(|name| Step::Remove(name.into()))
+pub(super) fn discard_staged() -> [FileOperation; 2] {
+    [COMPLETE, INCOMPLETE].map(|name| FileOperation::Remove(name.into()))
 }
 
 /// Moves Almadia's data to `set-aside/almadia-N`, as a data directory without a marker. The ID file is handled last, so
 /// that an interrupted move is retried.
-pub(super) fn set_aside(root: &Path, listing: &Listing) -> Result<Vec<Step>, DiskError> {
-    let mut steps = vec![Step::Remove(NEXT_MARKER.into())];
+pub(super) fn set_aside(root: &Path, listing: &DataDirListing) -> Result<Vec<FileOperation>, DiskError> {
+    let mut steps = vec![FileOperation::Remove(NEXT_MARKER.into())];
     if listing.member != MemberEntry::Directory {
-        steps.push(Step::Remove(MEMBER.into()));
+        steps.push(FileOperation::Remove(MEMBER.into()));
     }
     let (data, collecting) = (listing.data(), format!("{SET_ASIDE}/almadia.incomplete"));
     if !data.is_empty() || root.join(&collecting).exists() {
-        steps.extend([SET_ASIDE, &collecting].map(|name| Step::CreateDirectory(name.into())));
+        steps.extend([SET_ASIDE, &collecting].map(|name| FileOperation::CreateDirectory(name.into())));
         steps.extend(
             data.iter()
                 .map(|name| rename(*name, format!("{collecting}/{name}"))),
         );
         steps.push(rename(collecting, unused_name(root, "almadia")?));
     }
-    steps.extend(listing.id_files().map(|name| Step::Remove(name.into())));
+    steps.extend(listing.id_files().map(|name| FileOperation::Remove(name.into())));
     Ok(steps)
 }
 
 /// Commits the staged data. etcd's files are moved last, so that an interrupted import is repeated at the next start.
-pub(super) fn commit(root: &Path, listing: &Listing) -> Result<Vec<Step>, DiskError> {
+pub(super) fn commit(root: &Path, listing: &DataDirListing) -> Result<Vec<FileOperation>, DiskError> {
     let mut steps = set_aside(root, listing)?;
     steps.extend([
-        Step::Remove(Path::new(INCOMPLETE).join(LOCK)),
+        FileOperation::Remove(Path::new(INCOMPLETE).join(LOCK)),
         rename(INCOMPLETE, COMPLETE),
     ]);
     if listing.member == MemberEntry::Directory {
         steps.extend([
-            Step::CreateDirectory(SET_ASIDE.into()),
+            FileOperation::CreateDirectory(SET_ASIDE.into()),
             rename(MEMBER, unused_name(root, "etcd")?),
         ]);
     }
@@ -101,22 +101,22 @@ pub(super) fn commit(root: &Path, listing: &Listing) -> Result<Vec<Step>, DiskEr
 }
 
 /// Moves the committed data into place, starting with the ID file and marker so that the directory is protected.
-pub(super) fn move_in(root: &Path) -> Result<Vec<Step>, DiskError> {
+pub(super) fn move_in(root: &Path) -> Result<Vec<FileOperation>, DiskError> {
     let mut names = names_in(&root.join(COMPLETE))?;
     names.sort_by_key(|name| (!name.starts_with(ID_FILE_PREFIX), name != MEMBER));
     let moves = names
         .iter()
         .map(|name| rename(format!("{COMPLETE}/{name}"), name));
-    Ok(moves.chain([Step::Remove(COMPLETE.into())]).collect())
+    Ok(moves.chain([FileOperation::Remove(COMPLETE.into())]).collect())
 }
 
-pub(super) fn run(root: &Path, steps: &[Step]) -> Result<(), DiskError> {
+pub(super) fn run(root: &Path, steps: &[FileOperation]) -> Result<(), DiskError> {
     steps.iter().try_for_each(|step| match step {
-        Step::Write(name, text) => at(root, name, "write", |path| write(path, text)),
-        Step::Copy(from, to) => at(root, to, "write", |to| copy(&root.join(from), to)),
-        Step::CreateDirectory(name) => at(root, name, "create directory", create_directory),
-        Step::Remove(name) => at(root, name, "remove", remove),
-        Step::Rename(from, to) => at(root, from, "move", |from| {
+        FileOperation::Write(name, text) => at(root, name, "write", |path| write(path, text)),
+        FileOperation::Copy(from, to) => at(root, to, "write", |to| copy(&root.join(from), to)),
+        FileOperation::CreateDirectory(name) => at(root, name, "create directory", create_directory),
+        FileOperation::Remove(name) => at(root, name, "remove", remove),
+        FileOperation::Rename(from, to) => at(root, from, "move", |from| {
             let to = root.join(to);
             fs::rename(from, &to).map_err(explain_mount_point)?;
             if to.parent() != from.parent() {
@@ -180,8 +180,8 @@ fn remove(path: &Path) -> io::Result<()> {
     sync_parent(path)
 }
 
-pub(super) fn rename(from: impl Into<PathBuf>, to: impl Into<PathBuf>) -> Step {
-    Step::Rename(from.into(), to.into())
+pub(super) fn rename(from: impl Into<PathBuf>, to: impl Into<PathBuf>) -> FileOperation {
+    FileOperation::Rename(from.into(), to.into())
 }
 
 /// Returns `set-aside/KIND-N`, where N exceeds all existing numbers.

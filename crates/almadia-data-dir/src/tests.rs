@@ -82,7 +82,7 @@ fn assert_refused(root: &Path, words: &str) {
 }
 
 fn delete_marker_and_id(root: &Path) {
-    for name in Listing::read(root).unwrap().id_files().chain([MEMBER]) {
+    for name in DataDirListing::read(root).unwrap().id_files().chain([MEMBER]) {
         let _ = fs::remove_file(root.join(name));
     }
 }
@@ -176,7 +176,7 @@ fn outdated_marker_is_rejected() {
 #[test]
 fn merged_directories_are_rejected() {
     let (directory, other) = (marked("old"), marked("new"));
-    let listing = Listing::read(other.path()).unwrap();
+    let listing = DataDirListing::read(other.path()).unwrap();
     for name in listing.id_files().chain([MEMBER]).chain(FILES) {
         fs::copy(other.path().join(name), directory.path().join(name)).unwrap();
     }
@@ -214,7 +214,7 @@ fn marker_is_removed_from_emptied_directory() {
     let running = start(directory.path()).unwrap();
     fs::remove_file(directory.path().join("IDENT")).unwrap();
     drop(running);
-    let listing = Listing::read(directory.path()).unwrap();
+    let listing = DataDirListing::read(directory.path()).unwrap();
     assert!(
         !listing
             .names()
@@ -223,7 +223,7 @@ fn marker_is_removed_from_emptied_directory() {
 }
 
 /// Runs steps until `budget` is exhausted. Returns false if any remain.
-fn run_some(root: &Path, steps: &[steps::Step], budget: &mut usize) -> bool {
+fn run_some(root: &Path, steps: &[steps::FileOperation], budget: &mut usize) -> bool {
     let count = steps.len().min(*budget);
     steps::run(root, &steps[..count]).unwrap();
     *budget -= count;
@@ -236,7 +236,7 @@ fn replace_killed(root: &Path, data: &str, mut budget: usize) -> bool {
     fs::rename(staged.path(), root.join(INCOMPLETE)).unwrap();
     run_some(
         root,
-        &steps::commit(root, &Listing::read(root).unwrap()).unwrap(),
+        &steps::commit(root, &DataDirListing::read(root).unwrap()).unwrap(),
         &mut budget,
     ) && run_some(root, &steps::move_in(root).unwrap(), &mut budget)
 }
@@ -251,7 +251,7 @@ fn marker_update_recovers_from_two_crashes_at_any_step() {
                 prepare(root, InitialState::New).unwrap();
                 run_some(
                     root,
-                    &steps::mark(&Listing::read(root).unwrap(), &new_id().unwrap()),
+                    &steps::mark(&DataDirListing::read(root).unwrap(), &new_id().unwrap()),
                     &mut budget,
                 );
             }

@@ -1,7 +1,7 @@
 //! Pairs a data directory with a separate WAL directory (`--wal-dir`), and refuses any other WAL.
 //!
 //! A member that starts with an empty, foreign or outdated WAL could vote twice or lose acknowledged writes. Both
-//! directories therefore hold a [`Pairing`]. In the data directory it is the regular file `wal`, which also blocks
+//! directories therefore hold a [`WalPairing`]. In the data directory it is the regular file `wal`, which also blocks
 //! releases that expect a directory there. `docs/decisions/0028-a-separate-wal-directory.md` has the reasons.
 
 mod first_start;
@@ -9,12 +9,12 @@ mod pairing;
 #[cfg(test)]
 mod tests;
 
-use super::listing::{Listing, names_in};
-use super::steps::{self, Step};
+use super::listing::{DataDirListing, names_in};
+use super::steps::{self, FileOperation};
 use super::{NEXT_WAL, WAL, failed, new_id};
 use almadia_disk::{Disk, DiskError, RealDisk, SplitDisk};
 use first_start::{finish_move, move_wal, should_move};
-use pairing::Pairing;
+use pairing::WalPairing;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const NEXT_OWNER: &str = "OWNER.new";
 pub struct WalDirectory {
     data_dir: PathBuf,
     /// The pairing as stored in the WAL directory.
-    pairing: Pairing,
+    pairing: WalPairing,
     /// Keeps both directories locked until the pairing is written for the last time.
     disk: Arc<dyn Disk>,
 }
@@ -80,7 +80,7 @@ impl WalDirectory {
         // The operator may have emptied or replaced a directory while the member ran.
         let files = [self.data_dir.join(WAL), self.pairing.path.join(OWNER)];
         for file in files {
-            if !Pairing::read(&file)?.is_some_and(|found| found.shares_token_with(&self.pairing)) {
+            if !WalPairing::read(&file)?.is_some_and(|found| found.shares_token_with(&self.pairing)) {
                 return Ok(());
             }
         }
@@ -99,11 +99,11 @@ impl Drop for WalDirectory {
 
 /// The separate WAL directory that a data directory was last started with.
 pub fn recorded_wal_dir(data_dir: &Path) -> Option<PathBuf> {
-    Some(Pairing::read(&data_dir.join(WAL)).ok()??.path)
+    Some(WalPairing::read(&data_dir.join(WAL)).ok()??.path)
 }
 
-fn open_paired(data_dir: &Path, flag: Option<PathBuf>) -> Result<(RealDisk, Pairing), DiskError> {
-    let recorded = Pairing::read(&data_dir.join(WAL))?.ok_or_else(|| lost_pairing(data_dir, "corrupt"))?;
+fn open_paired(data_dir: &Path, flag: Option<PathBuf>) -> Result<(RealDisk, WalPairing), DiskError> {
+    let recorded = WalPairing::read(&data_dir.join(WAL))?.ok_or_else(|| lost_pairing(data_dir, "corrupt"))?;
     let last = recorded.path.display();
     // A copy of the data directory would take over the WAL of the original.
     if flag.is_none() && !recorded.is_for(data_dir) {
@@ -120,7 +120,7 @@ fn open_paired(data_dir: &Path, flag: Option<PathBuf>) -> Result<(RealDisk, Pair
             format!("{cause}. This member's WAL was last in {last}. {remedy}"),
         )
     };
-    let check = || match Pairing::read(&path.join(OWNER))? {
+    let check = || match WalPairing::read(&path.join(OWNER))? {
         None if !path.is_dir() || names_in(&path)?.is_empty() => Err(refuse("it is missing or empty")),
         None => Err(refuse(&format!("it has no valid {OWNER} file"))),
         Some(found) if found.id != recorded.id => Err(refuse("it belongs to another data directory")),
@@ -129,7 +129,7 @@ fn open_paired(data_dir: &Path, flag: Option<PathBuf>) -> Result<(RealDisk, Pair
         )),
         Some(_) if !path.join(WAL).is_dir() => Err(refuse(&format!("its subdirectory {WAL}/ is missing"))),
         // The first WAL segment is written before the store.
-        Some(_) if names_in(&path.join(WAL))?.is_empty() && Listing::read(data_dir)?.has_store() => {
+        Some(_) if names_in(&path.join(WAL))?.is_empty() && DataDirListing::read(data_dir)?.has_store() => {
             Err(refuse(&format!("its subdirectory {WAL}/ is empty")))
         }
         Some(found) => Ok(found),
@@ -150,10 +150,10 @@ fn lost_pairing(data_dir: &Path, state: &str) -> DiskError {
 }
 
 /// Returns the steps that rotate the token. The data directory accepts both tokens during the rotation.
-fn renewal(current: &Pairing, next: &Pairing) -> Vec<Step> {
-    let record = |pairing: &Pairing| {
+fn renewal(current: &WalPairing, next: &WalPairing) -> Vec<FileOperation> {
+    let record = |pairing: &WalPairing| {
         [
-            Step::Write(NEXT_WAL.into(), pairing.to_string()),
+            FileOperation::Write(NEXT_WAL.into(), pairing.to_string()),
             steps::rename(NEXT_WAL, WAL),
         ]
     };
@@ -164,9 +164,9 @@ fn renewal(current: &Pairing, next: &Pairing) -> Vec<Step> {
         .collect()
 }
 
-fn replace_owner(pairing: &Pairing) -> [Step; 2] {
+fn replace_owner(pairing: &WalPairing) -> [FileOperation; 2] {
     [
-        Step::Write(pairing.file(NEXT_OWNER), pairing.to_string()),
+        FileOperation::Write(pairing.file(NEXT_OWNER), pairing.to_string()),
         steps::rename(pairing.file(NEXT_OWNER), pairing.file(OWNER)),
     ]
 }

@@ -15,10 +15,13 @@ use std::fmt::Debug;
 use std::io;
 
 pub use directories::{create_directories, sync_parent};
-pub use memory::{Failure, Fault, Loss, MemDisk, Operation, Recording, Replay};
+pub use memory::{Failure, Fault, MemDisk, Operation, PowerLossMode, Recording, Replay};
 pub use open_files::raise_open_files_limit;
 pub use real::RealDisk;
 pub use split::SplitDisk;
+
+#[doc(hidden)]
+pub use self::PowerLossMode as Loss;
 
 /// A disk error, with the failed action, the file and the cause.
 #[derive(Debug, thiserror::Error)]

@@ -18,7 +18,7 @@ pub use recording::{Recording, Replay};
 use crate::{Disk, DiskError, DiskFile, Space};
 use fault::Faults;
 use pages::{PAGE_BYTES, Pages};
-use recording::{FileId, Step};
+use recording::{FileId, RecordedCall};
 
 /// The atomic write unit. A power loss may keep one sector of a write and drop the next.
 const SECTOR_BYTES: usize = 512;
@@ -28,7 +28,7 @@ const CAPACITY_BYTES_DEFAULT: u64 = 1 << 40;
 
 /// What happens to unsynced data and directory entries on power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum PowerLossMode {
     /// All unsynced changes are lost.
     DropUnsynced,
     /// All unsynced changes are kept, as if just written back.
@@ -40,11 +40,11 @@ pub enum Loss {
 /// An in-memory disk. Clones share the same state; [`MemDisk::copy`] creates an independent disk.
 #[derive(Clone, Debug)]
 pub struct MemDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<MemDiskState>>,
 }
 
 #[derive(Clone, Debug)]
-enum Node {
+enum DirectoryEntry {
     Directory,
     File(Arc<Mutex<Inode>>),
 }
@@ -61,14 +61,14 @@ struct Inode {
 
 /// The directory changes of one call, which are kept or lost atomically.
 #[derive(Clone, Debug)]
-struct Change(Vec<(String, Option<Node>)>);
+struct DirectoryChange(Vec<(String, Option<DirectoryEntry>)>);
 
 #[derive(Debug)]
-struct State {
-    names: BTreeMap<String, Node>,
-    synced_names: BTreeMap<String, Node>,
+struct MemDiskState {
+    names: BTreeMap<String, DirectoryEntry>,
+    synced_names: BTreeMap<String, DirectoryEntry>,
     /// Unsynced directory changes, in order. All changes to one name are in the same directory.
-    unsynced_changes: Vec<Change>,
+    unsynced_changes: Vec<DirectoryChange>,
     next_file: FileId,
     /// Incremented at each power loss, which invalidates the open files.
     epoch: u64,
@@ -89,8 +89,8 @@ impl MemDisk {
         Self::with(BTreeMap::new(), 1, CAPACITY_BYTES_DEFAULT)
     }
 
-    fn with(names: BTreeMap<String, Node>, next_file: FileId, capacity_bytes: u64) -> Self {
-        let state = State {
+    fn with(names: BTreeMap<String, DirectoryEntry>, next_file: FileId, capacity_bytes: u64) -> Self {
+        let state = MemDiskState {
             synced_names: names.clone(),
             names,
             unsynced_changes: Vec::new(),
@@ -105,13 +105,13 @@ impl MemDisk {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, MemDiskState> {
         lock(&self.state)
     }
 
     /// Simulates a power loss. Synced data is kept, and `loss` decides which unsynced data survives. Open files become
     /// invalid, pending faults are cleared and recording stops.
-    pub fn power_loss(&self, loss: Loss) {
+    pub fn power_loss(&self, loss: PowerLossMode) {
         let image = self.after_power_loss(loss);
         let mut state = self.lock();
         let mut other = image.lock();
@@ -124,9 +124,9 @@ impl MemDisk {
     }
 
     /// Returns the disk that a power loss would leave now, without modifying this one.
-    pub fn after_power_loss(&self, loss: Loss) -> MemDisk {
+    pub fn after_power_loss(&self, loss: PowerLossMode) -> MemDisk {
         let state = self.lock();
-        let mut choice = Choice::new(loss);
+        let mut choice = SurvivalPolicy::new(loss);
         let mut names = state.synced_names.clone();
         for change in &state.unsynced_changes {
             if choice.keep() {
@@ -134,7 +134,9 @@ impl MemDisk {
             }
         }
         let all = names.clone();
-        names.retain(|name, _| parents(name).all(|parent| matches!(all.get(parent), Some(Node::Directory))));
+        names.retain(|name, _| {
+            parents(name).all(|parent| matches!(all.get(parent), Some(DirectoryEntry::Directory)))
+        });
         let names = copy_names(&names, &mut BTreeMap::new(), |inode| {
             inode.after_power_loss(&mut choice)
         });
@@ -156,7 +158,7 @@ impl MemDisk {
                     .map(|node| copy_node(node, &mut copies, &mut Inode::copy));
                 (name.clone(), node)
             });
-            other.unsynced_changes.push(Change(copied.collect()));
+            other.unsynced_changes.push(DirectoryChange(copied.collect()));
         }
         drop(other);
         copy
@@ -202,7 +204,7 @@ impl MemDisk {
     pub fn flip_bit(&self, name: &str, offset: u64, bit: u8) {
         assert!(bit < 8, "a byte has 8 bits");
         let state = self.lock();
-        let Some(Node::File(inode)) = state.names.get(name) else {
+        let Some(DirectoryEntry::File(inode)) = state.names.get(name) else {
             return;
         };
         let mut inode = lock(inode);
@@ -239,7 +241,7 @@ impl MemDisk {
     /// Returns a file's contents, including unsynced writes, or `None` if it does not exist.
     pub fn contents(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.lock();
-        let Some(Node::File(inode)) = state.names.get(name) else {
+        let Some(DirectoryEntry::File(inode)) = state.names.get(name) else {
             return None;
         };
         let inode = lock(inode);
@@ -253,7 +255,7 @@ impl MemDisk {
         let state = self.lock();
         let mut files: BTreeMap<FileId, Box<dyn DiskFile>> = BTreeMap::new();
         for (name, node) in &state.names {
-            if let Node::File(inode) = node {
+            if let DirectoryEntry::File(inode) = node {
                 let id = lock(inode).id;
                 files.insert(id, Box::new(self.handle(name, inode, state.epoch)));
             }
@@ -288,8 +290,11 @@ impl Disk for MemDisk {
             synced,
             dirty: BTreeSet::new(),
         }));
-        state.change(vec![(name.to_owned(), Some(Node::File(Arc::clone(&inode))))]);
-        state.record(|| Step::Create(name.to_owned(), id));
+        state.change(vec![(
+            name.to_owned(),
+            Some(DirectoryEntry::File(Arc::clone(&inode))),
+        )]);
+        state.record(|| RecordedCall::Create(name.to_owned(), id));
         Ok(Box::new(self.handle(name, &inode, state.epoch)))
     }
 
@@ -310,12 +315,12 @@ impl Disk for MemDisk {
             .collect();
         for part in missing {
             state.expect_parent("create directory", &part)?;
-            state.change(vec![(part, Some(Node::Directory))]);
+            state.change(vec![(part, Some(DirectoryEntry::Directory))]);
         }
-        if matches!(state.names.get(name), Some(Node::File(_))) {
+        if matches!(state.names.get(name), Some(DirectoryEntry::File(_))) {
             return Err(error("create directory", name, ErrorKind::AlreadyExists));
         }
-        state.record(|| Step::CreateDir(name.to_owned()));
+        state.record(|| RecordedCall::CreateDir(name.to_owned()));
         Ok(())
     }
 
@@ -325,7 +330,7 @@ impl Disk for MemDisk {
         let files = state
             .names
             .iter()
-            .filter(|(_, node)| matches!(node, Node::File(_)));
+            .filter(|(_, node)| matches!(node, DirectoryEntry::File(_)));
         Ok(files
             .map(|(name, _)| split(name))
             .filter(|(d, _)| *d == dir)
@@ -341,10 +346,10 @@ impl Disk for MemDisk {
         if from != to {
             state.change(vec![
                 (from.to_owned(), None),
-                (to.to_owned(), Some(Node::File(inode))),
+                (to.to_owned(), Some(DirectoryEntry::File(inode))),
             ]);
         }
-        state.record(|| Step::Rename(from.to_owned(), to.to_owned()));
+        state.record(|| RecordedCall::Rename(from.to_owned(), to.to_owned()));
         Ok(())
     }
 
@@ -356,8 +361,8 @@ impl Disk for MemDisk {
         if state.names.contains_key(to) {
             return Err(error("link to", to, ErrorKind::AlreadyExists));
         }
-        state.change(vec![(to.to_owned(), Some(Node::File(inode)))]);
-        state.record(|| Step::Link(from.to_owned(), to.to_owned()));
+        state.change(vec![(to.to_owned(), Some(DirectoryEntry::File(inode)))]);
+        state.record(|| RecordedCall::Link(from.to_owned(), to.to_owned()));
         Ok(())
     }
 
@@ -366,24 +371,24 @@ impl Disk for MemDisk {
         state.begin("remove", Operation::Remove, name)?;
         state.file("remove", name)?;
         state.change(vec![(name.to_owned(), None)]);
-        state.record(|| Step::Remove(name.to_owned()));
+        state.record(|| RecordedCall::Remove(name.to_owned()));
         Ok(())
     }
 
     fn sync_dir(&self, dir: &str) -> Result<(), DiskError> {
         let mut state = self.lock();
         state.begin("sync directory", Operation::SyncDir, dir)?;
-        if !dir.is_empty() && !matches!(state.names.get(dir), Some(Node::Directory)) {
+        if !dir.is_empty() && !matches!(state.names.get(dir), Some(DirectoryEntry::Directory)) {
             return Err(error("sync directory", dir, ErrorKind::NotFound));
         }
         let changes = std::mem::take(&mut state.unsynced_changes);
         let (now, later) = changes.into_iter().partition(|change| change.touches(dir));
         state.unsynced_changes = later;
-        let now: Vec<Change> = now;
+        let now: Vec<DirectoryChange> = now;
         for change in &now {
             change.apply(&mut state.synced_names);
         }
-        state.record(|| Step::SyncDir(dir.to_owned()));
+        state.record(|| RecordedCall::SyncDir(dir.to_owned()));
         Ok(())
     }
 
@@ -408,7 +413,7 @@ struct MemFile {
 
 impl MemFile {
     /// Starts a file operation, failing if the handle is stale.
-    fn begin(&self, action: &'static str) -> Result<MutexGuard<'_, State>, DiskError> {
+    fn begin(&self, action: &'static str) -> Result<MutexGuard<'_, MemDiskState>, DiskError> {
         let state = self.disk.lock();
         if state.epoch == self.epoch {
             Ok(state)
@@ -441,12 +446,12 @@ impl MemFile {
         inode.sync();
         let id = inode.id;
         drop(inode);
-        state.record(|| Step::Sync(id));
+        state.record(|| RecordedCall::Sync(id));
         Ok(())
     }
 
     /// Writes as much as the volume has space for.
-    fn write(&self, state: &mut State, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+    fn write(&self, state: &mut MemDiskState, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let end = offset + bytes.len() as u64;
         let len = lock(&self.inode).written.len();
         if end > len && state.used_bytes() + (end - len) > state.capacity_bytes {
@@ -457,7 +462,7 @@ impl MemFile {
         inode.dirty.extend(touched.into_iter().flatten());
         let id = inode.id;
         drop(inode);
-        state.record(|| Step::Write(id, offset, Arc::from(bytes)));
+        state.record(|| RecordedCall::Write(id, offset, Arc::from(bytes)));
         Ok(())
     }
 }
@@ -513,12 +518,12 @@ impl DiskFile for MemFile {
         inode.dirty.extend(touched.into_iter().flatten());
         let id = inode.id;
         drop(inode);
-        state.record(|| Step::SetLen(id, len));
+        state.record(|| RecordedCall::SetLen(id, len));
         Ok(())
     }
 }
 
-impl State {
+impl MemDiskState {
     /// Starts an operation on a name: validates the name and applies any injected fault.
     fn begin(&mut self, action: &'static str, operation: Operation, name: &str) -> Result<(), DiskError> {
         if !crate::is_inside(name) {
@@ -536,15 +541,15 @@ impl State {
 
     fn file(&self, action: &'static str, name: &str) -> Result<Arc<Mutex<Inode>>, DiskError> {
         match self.names.get(name) {
-            Some(Node::File(inode)) => Ok(Arc::clone(inode)),
-            Some(Node::Directory) => Err(error(action, name, ErrorKind::IsADirectory)),
+            Some(DirectoryEntry::File(inode)) => Ok(Arc::clone(inode)),
+            Some(DirectoryEntry::Directory) => Err(error(action, name, ErrorKind::IsADirectory)),
             None => Err(error(action, name, ErrorKind::NotFound)),
         }
     }
 
     fn expect_parent(&self, action: &'static str, name: &str) -> Result<(), DiskError> {
         let (dir, plain) = split(name);
-        let is_there = dir.is_empty() || matches!(self.names.get(dir), Some(Node::Directory));
+        let is_there = dir.is_empty() || matches!(self.names.get(dir), Some(DirectoryEntry::Directory));
         if is_there && crate::is_inside(name) && !plain.is_empty() {
             Ok(())
         } else {
@@ -552,13 +557,13 @@ impl State {
         }
     }
 
-    fn change(&mut self, parts: Vec<(String, Option<Node>)>) {
-        let change = Change(parts);
+    fn change(&mut self, parts: Vec<(String, Option<DirectoryEntry>)>) {
+        let change = DirectoryChange(parts);
         change.apply(&mut self.names);
         self.unsynced_changes.push(change);
     }
 
-    fn record(&mut self, step: impl FnOnce() -> Step) {
+    fn record(&mut self, step: impl FnOnce() -> RecordedCall) {
         if let Some(recording) = &mut self.recording {
             recording.steps.push(step());
         }
@@ -567,7 +572,7 @@ impl State {
     fn used_bytes(&self) -> u64 {
         let mut lens = BTreeMap::new();
         for node in self.names.values() {
-            if let Node::File(inode) = node {
+            if let DirectoryEntry::File(inode) = node {
                 let inode = lock(inode);
                 lens.insert(inode.id, inode.written.len());
             }
@@ -593,7 +598,7 @@ impl Inode {
         }
     }
 
-    fn after_power_loss(&self, choice: &mut Choice) -> Inode {
+    fn after_power_loss(&self, choice: &mut SurvivalPolicy) -> Inode {
         let mut synced = self.synced.clone();
         if choice.keep() {
             synced.set_len(self.written.len());
@@ -611,8 +616,8 @@ impl Inode {
     }
 }
 
-impl Change {
-    fn apply(&self, names: &mut BTreeMap<String, Node>) {
+impl DirectoryChange {
+    fn apply(&self, names: &mut BTreeMap<String, DirectoryEntry>) {
         for (name, node) in &self.0 {
             match node {
                 Some(node) => names.insert(name.clone(), node.clone()),
@@ -627,22 +632,26 @@ impl Change {
 }
 
 /// Decides whether each unsynced change survives a power loss.
-struct Choice {
-    loss: Loss,
+struct SurvivalPolicy {
+    loss: PowerLossMode,
     state: u64,
 }
 
-impl Choice {
-    fn new(loss: Loss) -> Self {
-        let state = if let Loss::Seeded(seed) = loss { seed } else { 0 };
+impl SurvivalPolicy {
+    fn new(loss: PowerLossMode) -> Self {
+        let state = if let PowerLossMode::Seeded(seed) = loss {
+            seed
+        } else {
+            0
+        };
         Self { loss, state }
     }
 
     fn keep(&mut self) -> bool {
         match self.loss {
-            Loss::DropUnsynced => false,
-            Loss::KeepAll => true,
-            Loss::Seeded(_) => {
+            PowerLossMode::DropUnsynced => false,
+            PowerLossMode::KeepAll => true,
+            PowerLossMode::Seeded(_) => {
                 // SplitMix64 (Steele, Lea and Flood 2014): small, and the same on every machine.
                 self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
                 let mut z = self.state;
@@ -656,10 +665,10 @@ impl Choice {
 
 /// Copies directory entries and their files, preserving hard links.
 fn copy_names(
-    names: &BTreeMap<String, Node>,
+    names: &BTreeMap<String, DirectoryEntry>,
     copies: &mut BTreeMap<FileId, Arc<Mutex<Inode>>>,
     mut copy: impl FnMut(&Inode) -> Inode,
-) -> BTreeMap<String, Node> {
+) -> BTreeMap<String, DirectoryEntry> {
     names
         .iter()
         .map(|(name, node)| (name.clone(), copy_node(node, copies, &mut copy)))
@@ -667,15 +676,15 @@ fn copy_names(
 }
 
 fn copy_node(
-    node: &Node,
+    node: &DirectoryEntry,
     copies: &mut BTreeMap<FileId, Arc<Mutex<Inode>>>,
     copy: &mut impl FnMut(&Inode) -> Inode,
-) -> Node {
-    let Node::File(inode) = node else {
-        return Node::Directory;
+) -> DirectoryEntry {
+    let DirectoryEntry::File(inode) = node else {
+        return DirectoryEntry::Directory;
     };
     let inode = lock(inode);
-    Node::File(Arc::clone(
+    DirectoryEntry::File(Arc::clone(
         copies
             .entry(inode.id)
             .or_insert_with(|| Arc::new(Mutex::new(copy(&inode)))),

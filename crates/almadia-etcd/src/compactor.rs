@@ -11,7 +11,7 @@ use almadia_store::Refusal;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use when_full::{Usage, WhenFull};
+use when_full::{LowSpaceSchedule, StorageUsage};
 
 /// Interval between compactions in revision mode, as in etcd.
 const REVISION_PAUSE: Duration = Duration::from_secs(5 * 60);
@@ -42,7 +42,7 @@ pub enum AutoCompaction {
 
 /// Decides when to compact and to which revision. It reads no clock and proposes nothing.
 #[derive(Debug)]
-struct Schedule {
+struct CompactionSchedule {
     kind: AutoCompaction,
     /// In periodic mode, the revisions sampled at recent checks, oldest first. Once the queue is full, the first is one
     /// retention period old.
@@ -52,7 +52,7 @@ struct Schedule {
     has_compacted: bool,
 }
 
-impl Schedule {
+impl CompactionSchedule {
     fn new(kind: AutoCompaction, now: Instant) -> Self {
         Self {
             kind,
@@ -114,8 +114,8 @@ impl Schedule {
 
 /// Runs the compaction loop until the future is dropped.
 pub(crate) async fn run<B: Backend>(backend: Arc<B>, kind: AutoCompaction) {
-    let mut schedule = Schedule::new(kind, now());
-    let mut when_full = WhenFull::default();
+    let mut schedule = CompactionSchedule::new(kind, now());
+    let mut when_full = LowSpaceSchedule::default();
     while let Some(pause) = schedule.pause() {
         schedule.note(backend.view().revision());
         tokio::time::sleep(pause).await;
@@ -123,7 +123,7 @@ pub(crate) async fn run<B: Backend>(backend: Arc<B>, kind: AutoCompaction) {
             continue;
         }
         let target = match kind {
-            AutoCompaction::WhenFull => when_full.due(&Usage::of(&*backend)),
+            AutoCompaction::WhenFull => when_full.due(&StorageUsage::of(&*backend)),
             _ => schedule.due(backend.view().revision(), now()),
         };
         let Some(target) = target else {
@@ -169,7 +169,7 @@ mod tests {
     /// Simulates one write per second and returns each compaction as `(second, revision)`.
     fn compactions(kind: AutoCompaction, seconds: u64) -> Vec<(u64, i64)> {
         let start = Instant::now();
-        let mut schedule = Schedule::new(kind, start);
+        let mut schedule = CompactionSchedule::new(kind, start);
         let (mut second, mut compactions) = (0, Vec::new());
         let pause = schedule.pause().expect("it is on").as_secs();
         while second < seconds {
@@ -208,10 +208,10 @@ mod tests {
     #[test]
     fn skips_compaction_without_new_revisions() {
         let start = Instant::now();
-        let mut schedule = Schedule::new(AutoCompaction::Revisions(10), start);
+        let mut schedule = CompactionSchedule::new(AutoCompaction::Revisions(10), start);
         assert_eq!(schedule.due(Revision(50), start), Some(Revision(40)));
         schedule.done(Revision(40), start);
         assert_eq!(schedule.due(Revision(50), start), None);
-        assert_eq!(Schedule::new(AutoCompaction::Off, start).pause(), None);
+        assert_eq!(CompactionSchedule::new(AutoCompaction::Off, start).pause(), None);
     }
 }

@@ -97,7 +97,7 @@ fn release(counts: &mut BTreeMap<u64, usize>, tenant: u64) {
 
 /// A bounded pool of slots. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Slots(Arc<Inner>);
+pub(crate) struct SlotPool(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -116,11 +116,11 @@ struct UsedSlots {
 /// An acquired slot, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct Slot {
-    slots: Slots,
+    slots: SlotPool,
     tenant: Option<u64>,
 }
 
-impl Slots {
+impl SlotPool {
     /// Creates a pool of `max` slots that reports its usage and rejections to the given metrics.
     pub(crate) fn new(max: usize, gauge: Gauge, refused: Counter) -> Self {
         Self(Arc::new(Inner {
@@ -166,13 +166,13 @@ const HISTORY_STREAMS_MAX: usize = 128;
 /// Slots for History streams. Root has a separate pool, so that other users cannot block a continuous backup.
 #[derive(Debug)]
 pub(crate) struct HistorySlots {
-    root: Slots,
-    others: Slots,
+    root: SlotPool,
+    others: SlotPool,
 }
 
 impl HistorySlots {
     pub(crate) fn new(open: &Gauge, refused: &Counter) -> Self {
-        let slots = || Slots::new(HISTORY_STREAMS_MAX, open.clone(), refused.clone());
+        let slots = || SlotPool::new(HISTORY_STREAMS_MAX, open.clone(), refused.clone());
         Self {
             root: slots(),
             others: slots(),
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn dropping_slot_releases_it() {
         let bounds = Metrics::default().bounds;
-        let slots = Slots::new(2, bounds.watches.clone(), bounds.watches_refused.clone());
+        let slots = SlotPool::new(2, bounds.watches.clone(), bounds.watches_refused.clone());
         let taken = [slots.take(None), slots.take(None), slots.take(None)];
         assert_eq!(taken.each_ref().map(Option::is_some), [true, true, false]);
         assert_eq!((bounds.watches.get(), bounds.watches_refused.get()), (2, 1));
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn one_tenant_cannot_take_all_slots() {
-        let slots = Slots::new(1000, Gauge::default(), Counter::default());
+        let slots = SlotPool::new(1000, Gauge::default(), Counter::default());
         let take_all = |tenant| Vec::from_iter(std::iter::from_fn(|| slots.take(tenant)));
         let taken = [Some(1), Some(2), None].map(take_all);
         assert_eq!(taken.each_ref().map(Vec::len), [875, 14, 111]);

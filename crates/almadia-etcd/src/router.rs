@@ -4,21 +4,21 @@
 
 use crate::backend::Backend;
 use crate::config::Config;
-use crate::context::{Call, Shared};
+use crate::context::{Call, ServiceContext};
 use crate::error::ApiError;
 use crate::http as web;
 use crate::http::startup::{self, StartupStatus};
 use crate::limits::Slot;
-use crate::metrics::{Method, Metrics};
+use crate::metrics::{MethodMetrics, Metrics};
 use crate::proto::METHODS;
 use crate::services::{
     admin, auth, cluster, election, health, history, kv, lease, lock, maintenance, member_health, quotas,
     reflection, usage, watch,
 };
 use crate::slow::{CompletedRequest, request_trace};
-use crate::spans::{Observer, Recording, Tracer};
+use crate::spans::{RequestObserver, SpanRecorder, Tracer};
 use crate::transport::activity::{InFlightRequests, WorkGuard, in_flight};
-use crate::transport::connection::Protocol;
+use crate::transport::connection::ConnectionSettings;
 use crate::transport::connection_info::ServedProtocols;
 use crate::transport::connection_table::ConnectionTable;
 use crate::transport::wire::is_grpc;
@@ -40,13 +40,13 @@ const START_MAX: Duration = Duration::from_secs(5);
 
 /// The API layer of a member, as a tower service. Cheap to clone; every connection has one.
 pub struct ApiService<B> {
-    state: Arc<State<B>>,
+    state: Arc<ServiceState<B>>,
     served: ServedProtocols,
 }
 
-struct State<B> {
+struct ServiceState<B> {
     /// Set once the member has started.
-    shared: SetOnce<Arc<Shared<B>>>,
+    shared: SetOnce<Arc<ServiceContext<B>>>,
     startup: StartupStatus,
     /// The body of `/version` during startup.
     version_json: String,
@@ -84,7 +84,7 @@ impl<B: Backend> ApiService<B> {
         tracer: Option<Arc<dyn Tracer>>,
     ) -> Self {
         let metrics = Arc::new(Metrics::default());
-        let state = State {
+        let state = ServiceState {
             shared: SetOnce::new(),
             startup: status,
             version_json: web::version_json(&config.version, &config.storage_version),
@@ -102,7 +102,7 @@ impl<B: Backend> ApiService<B> {
     pub fn start(&self, backend: Arc<B>, config: Config) {
         let (metrics, connections) = (Arc::clone(&self.state.metrics), self.state.connections.clone());
         let tracer = self.state.tracer.clone();
-        let shared = Arc::new(Shared::new(backend, config, metrics, connections, tracer));
+        let shared = Arc::new(ServiceContext::new(backend, config, metrics, connections, tracer));
         crate::http::console::process_stats::offer(&shared);
         let _ = self.state.shared.set(shared);
     }
@@ -113,8 +113,8 @@ impl<B: Backend> ApiService<B> {
     }
 
     /// Returns the protocol settings for connections.
-    pub(crate) fn protocol(&self, config: &Config) -> Protocol {
-        Protocol::new(config, self.state.metrics.bounds.clone())
+    pub(crate) fn protocol(&self, config: &Config) -> ConnectionSettings {
+        ConnectionSettings::new(config, self.state.metrics.bounds.clone())
     }
 
     /// Returns the open connections.
@@ -189,7 +189,10 @@ impl<B: Backend> Service<http::Request<Body>> for ApiService<B> {
 type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Option<http::Response<Body>>> + Send + 'a>>;
 
 /// Boxed version of [`answer`] for the JSON gateway, which must not import the router.
-fn answer_boxed<B: Backend>(shared: Arc<Shared<B>>, request: http::Request<Body>) -> web::GrpcResponse {
+fn answer_boxed<B: Backend>(
+    shared: Arc<ServiceContext<B>>,
+    request: http::Request<Body>,
+) -> web::GrpcResponse {
     if let Some(recording) = shared.begin_recording(&request) {
         return Box::pin(async move {
             let Ok(response) = answer_recorded(shared, request, None, recording).await;
@@ -204,10 +207,10 @@ fn answer_boxed<B: Backend>(shared: Arc<Shared<B>>, request: http::Request<Body>
 
 /// Like [`answer`], for a request that is sampled for distributed tracing.
 async fn answer_recorded<B: Backend>(
-    shared: Arc<Shared<B>>,
+    shared: Arc<ServiceContext<B>>,
     request: http::Request<Body>,
     working: Option<WorkGuard>,
-    mut recording: Recording,
+    mut recording: SpanRecorder,
 ) -> Result<http::Response<Body>, Infallible> {
     let Ok(response) = answer(Arc::clone(&shared), request, working, &mut recording).await;
     Ok(shared.record_response(recording, response))
@@ -218,10 +221,10 @@ async fn answer_recorded<B: Backend>(
 /// This is a single future because each nested one would keep its own copy of the request, which causes cache misses
 /// with many clients.
 async fn answer<B: Backend>(
-    shared: Arc<Shared<B>>,
+    shared: Arc<ServiceContext<B>>,
     request: http::Request<Body>,
     _working: Option<WorkGuard>,
-    observer: impl Observer,
+    observer: impl RequestObserver,
 ) -> Result<http::Response<Body>, Infallible> {
     let (method, uri, call) = begin(&shared, request);
     let (call, slot) = match (call, method) {
@@ -232,9 +235,9 @@ async fn answer<B: Backend>(
     let client = call.address();
     let stream_connection = call
         .connection()
-        .filter(|_| method.is_some_and(Method::is_stream));
+        .filter(|_| method.is_some_and(MethodMetrics::is_stream));
     let open = stream_connection.map(InFlightRequests::open);
-    let unanswered = method.map(Method::unanswered);
+    let unanswered = method.map(MethodMetrics::unanswered);
     let begun = Instant::now();
     let answering =
         route(&shared, uri.path(), call).unwrap_or_else(|status| Box::pin(ready(Some(status.into_http()))));
@@ -264,12 +267,12 @@ type AdmittedCall = (Call, Option<Slot>);
 
 /// Counts and admits a request, and frees its headers.
 fn begin<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     request: http::Request<Body>,
-) -> (Option<&Method>, http::Uri, Result<AdmittedCall, Status>) {
+) -> (Option<&MethodMetrics>, http::Uri, Result<AdmittedCall, Status>) {
     let (parts, body) = request.into_parts();
     let method = shared.metrics.begin(parts.uri.path());
-    let is_stream = method.is_some_and(Method::is_stream);
+    let is_stream = method.is_some_and(MethodMetrics::is_stream);
     let noted = shared.metrics.note_version(&parts.headers, is_stream);
     let call = noted.and_then(|()| {
         let call = Call::new(&parts.headers, &parts.extensions, body);
@@ -289,7 +292,7 @@ fn names(path: &str) -> Option<(&str, &str)> {
 
 /// Passes a call to its service.
 fn route<'a, B: Backend>(
-    shared: &'a Arc<Shared<B>>,
+    shared: &'a Arc<ServiceContext<B>>,
     path: &'a str,
     call: Call,
 ) -> Result<ResponseFuture<'a>, Status> {

@@ -9,9 +9,9 @@ use crate::http::startup::StartupStatus;
 use crate::router::ApiService;
 use crate::spans::Tracer;
 use crate::transport::coalesce::Coalesced;
-use crate::transport::connection::{Handler, Protocol, Requests, admit};
+use crate::transport::connection::{ConnectionService, ConnectionSettings, Handler, admit};
 use crate::transport::connection_info::{ConnectionInfo, Origin, ServedProtocols};
-use crate::transport::connection_table::Pool;
+use crate::transport::connection_table::ConnectionClass;
 use almadia_member::Member;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
@@ -205,7 +205,7 @@ async fn accept<B, I, IO, E>(
 fn begin<B: Backend, IO>(
     io: IO,
     edge: &ApiService<B>,
-    protocol: &Protocol,
+    protocol: &ConnectionSettings,
     mut stopped: watch::Receiver<bool>,
     alive: mpsc::Sender<()>,
 ) where
@@ -213,11 +213,11 @@ fn begin<B: Backend, IO>(
 {
     let table = edge.connections();
     let slot = match io.served() {
-        ServedProtocols::Metrics => table.enter(Pool::Metrics),
-        ServedProtocols::Grpc => table.enter(Pool::Clients),
-        ServedProtocols::Everything | ServedProtocols::Http => {
-            table.enter(Pool::Clients).or_else(|| table.enter(Pool::Overflow))
-        }
+        ServedProtocols::Metrics => table.enter(ConnectionClass::Metrics),
+        ServedProtocols::Grpc => table.enter(ConnectionClass::Clients),
+        ServedProtocols::Everything | ServedProtocols::Http => table
+            .enter(ConnectionClass::Clients)
+            .or_else(|| table.enter(ConnectionClass::Overflow)),
     };
     let Some(slot) = slot else {
         return;
@@ -226,7 +226,7 @@ fn begin<B: Backend, IO>(
     let edge = edge.serving(io.served());
     let started = edge.clone();
     let handler: Handler = Arc::new(move |request| edge.clone().call(request));
-    let requests = Requests::new(handler, protocol, &slot, io.address(), io.certificate());
+    let requests = ConnectionService::new(handler, protocol, &slot, io.address(), io.certificate());
     let protocol = protocol.clone();
     tokio::spawn(async move {
         let _alive = alive;

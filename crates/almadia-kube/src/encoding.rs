@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::document::Syntax;
+use crate::document::DocumentFormat;
 use crate::protobuf::{self, Envelope};
 use crate::served;
 
@@ -35,17 +35,17 @@ pub enum DecodeError {
 pub(crate) type Result<T> = std::result::Result<T, DecodeError>;
 
 /// A value without its magic bytes.
-pub(crate) enum Encoded<'a> {
+pub(crate) enum EncodedObject<'a> {
     Protobuf(Envelope<'a>),
-    Document(Syntax, &'a [u8]),
+    Document(DocumentFormat, &'a [u8]),
 }
 
 /// Decodes the object as the API server returns it, but without `resourceVersion`, which is not stored. A protobuf
 /// field that the schema lacks is named `unknown field NUMBER`.
 pub fn decode(value: &[u8]) -> Result<Value> {
-    let mut object = match Encoded::new(value)? {
-        Encoded::Protobuf(envelope) => envelope.decode()?,
-        Encoded::Document(syntax, bytes) => syntax.decode(bytes, 0)?,
+    let mut object = match EncodedObject::new(value)? {
+        EncodedObject::Protobuf(envelope) => envelope.decode()?,
+        EncodedObject::Document(syntax, bytes) => syntax.decode(bytes, 0)?,
     };
     if !object["metadata"].is_object() {
         return Err(DecodeError::NotAnObject);
@@ -59,9 +59,9 @@ pub fn decode(value: &[u8]) -> Result<Value> {
 ///
 /// `new` is a string, an integer, a boolean or a list of those.
 pub fn edit(value: &[u8], path: &[&str], new: Option<&Value>) -> Result<Vec<u8>> {
-    match Encoded::new(value)? {
-        Encoded::Protobuf(envelope) => envelope.edit(path, new),
-        Encoded::Document(syntax, bytes) => Ok([
+    match EncodedObject::new(value)? {
+        EncodedObject::Protobuf(envelope) => envelope.edit(path, new),
+        EncodedObject::Document(syntax, bytes) => Ok([
             &value[..value.len() - bytes.len()],
             &syntax.edit(bytes, path, new)?,
         ]
@@ -74,19 +74,19 @@ pub fn is_object(value: &[u8]) -> bool {
     let is_typed = |head: Value| head["apiVersion"].is_string() && head["kind"].is_string();
     value.starts_with(protobuf::MAGIC)
         || value.starts_with(ENCRYPTED_MAGIC)
-        || Encoded::new(value)
+        || EncodedObject::new(value)
             .and_then(|encoded| encoded.head(&[]))
             .is_ok_and(is_typed)
 }
 
-impl<'a> Encoded<'a> {
+impl<'a> EncodedObject<'a> {
     pub(crate) fn new(value: &'a [u8]) -> Result<Self> {
         if let Some(bytes) = value.strip_prefix(protobuf::MAGIC) {
             Envelope::new(bytes).map(Self::Protobuf)
         } else if let Some(bytes) = value.strip_prefix(CBOR_MAGIC) {
-            Ok(Self::Document(Syntax::Cbor, bytes))
+            Ok(Self::Document(DocumentFormat::Cbor, bytes))
         } else if value.trim_ascii_start().starts_with(b"{") {
-            Ok(Self::Document(Syntax::Json, value.trim_ascii_start()))
+            Ok(Self::Document(DocumentFormat::Json, value.trim_ascii_start()))
         } else if let Some(bytes) = value.strip_prefix(ENCRYPTED_MAGIC) {
             let parts = bytes[..bytes.len().min(PROVIDER_BYTES_MAX)].split(|byte| *byte == b':');
             let provider = Vec::from_iter(parts.take(3).map(String::from_utf8_lossy)).join(":");

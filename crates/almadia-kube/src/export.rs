@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::encoding::{Encoded, Result, damaged, decode, take};
+use crate::encoding::{EncodedObject, Result, damaged, decode, take};
 use crate::protobuf::UNKNOWN_FIELD;
 use crate::schema;
 use crate::view::{SERVER_FIELDS, remove_entries};
@@ -37,7 +37,7 @@ impl Export {
             (Some("v1"), Some("Pod")) => drop(take(&mut manifest, "/spec/ephemeralContainers")),
             _ => {}
         }
-        if let Encoded::Protobuf(envelope) = Encoded::new(value)? {
+        if let EncodedObject::Protobuf(envelope) = EncodedObject::new(value)? {
             let (api_version, kind) = envelope.type_names()?;
             if schema::find_message(&api_version, &kind).is_none() {
                 return Err(damaged(format!(

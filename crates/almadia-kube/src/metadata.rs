@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use crate::encoding::{Encoded, Result, items, text};
+use crate::encoding::{EncodedObject, Result, items, text};
 use crate::schema::{self, OBJECT_META};
 use crate::wire;
 
@@ -69,7 +69,7 @@ pub struct Ownership {
 impl Metadata {
     /// Parses the metadata of a stored value.
     pub fn parse(value: &[u8]) -> Result<Self> {
-        let head = Encoded::new(value)?.head(&[&OWNERSHIP_FIELDS[..], &OTHER_FIELDS].concat())?;
+        let head = EncodedObject::new(value)?.head(&[&OWNERSHIP_FIELDS[..], &OTHER_FIELDS].concat())?;
         let owner = |owner: &Value| OwnerReference {
             api_version: text(&owner["apiVersion"]),
             kind: text(&owner["kind"]),
@@ -105,8 +105,8 @@ impl Metadata {
 impl Ownership {
     /// Parses the ownership metadata of a stored value. Does not allocate for protobuf.
     pub fn parse(value: &[u8]) -> Result<Self> {
-        let head = match Encoded::new(value)? {
-            Encoded::Protobuf(envelope) => return Self::from_protobuf(envelope.metadata),
+        let head = match EncodedObject::new(value)? {
+            EncodedObject::Protobuf(envelope) => return Self::from_protobuf(envelope.metadata),
             document => document.head(&OWNERSHIP_FIELDS)?,
         };
         let uid = |holder: &Value| hash(holder["uid"].as_str()?.as_bytes());

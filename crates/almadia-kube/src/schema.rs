@@ -26,14 +26,14 @@ pub(crate) struct Field {
     pub number: u32,
     /// The name in JSON.
     pub name: &'static str,
-    pub shape: Shape,
+    pub shape: FieldCardinality,
     /// The field's type: a protobuf scalar, or a message as lowercase `group.version.name`.
     pub content: &'static str,
-    pub presence: Presence,
+    pub presence: FieldPresence,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum FieldCardinality {
     Single,
     List,
     Map,
@@ -41,7 +41,7 @@ pub(crate) enum Shape {
 
 /// The condition under which a field appears in JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Presence {
+pub(crate) enum FieldPresence {
     /// Present unless it has its zero value, which the API server stores for unset fields.
     NonZero,
     /// Present if stored: `replicas: 0` differs from a missing `replicas`.
@@ -84,16 +84,16 @@ impl Field {
             name,
             content,
             shape: match shape {
-                "optional" => Shape::Single,
-                "repeated" => Shape::List,
-                "map" => Shape::Map,
+                "optional" => FieldCardinality::Single,
+                "repeated" => FieldCardinality::List,
+                "map" => FieldCardinality::Map,
                 _ => return None,
             },
             presence: match (presence, content.contains('.')) {
-                ("nonzero", _) | ("default", false) => Presence::NonZero,
-                ("stored", _) | ("default", true) => Presence::Stored,
-                ("always", _) => Presence::Always,
-                ("inline", _) => Presence::Inline,
+                ("nonzero", _) | ("default", false) => FieldPresence::NonZero,
+                ("stored", _) | ("default", true) => FieldPresence::Stored,
+                ("always", _) => FieldPresence::Always,
+                ("inline", _) => FieldPresence::Inline,
                 _ => return None,
             },
         })

@@ -6,7 +6,7 @@
 mod rate;
 mod writes;
 
-use crate::gate::{Access, SpaceGate};
+use crate::gate::{SpaceGate, WriteAccess};
 use crate::member::ProposeError;
 use crate::proposer::ProposalFailure;
 use crate::waiters::Rejection;
@@ -110,19 +110,19 @@ impl Admission {
     /// Checks a forwarded proposal. All writes go through the leader, so rate limits apply cluster-wide.
     pub(crate) fn admit_forwarded(&self, proposal: &Proposal, view: &View) -> Result<(), Rejection> {
         let access = self.gate.access();
-        if access <= Access::NoLowPriority && view.quotas().is_empty() {
+        if access <= WriteAccess::NoLowPriority && view.quotas().is_empty() {
             return Ok(());
         }
         match Entry::decode_bytes(proposal.command()) {
             Ok(entry) => self.check(&entry.command, view, access).map(drop),
-            Err(_) if access > Access::NoLowPriority => Err(Rejection::NoSpace),
+            Err(_) if access > WriteAccess::NoLowPriority => Err(Rejection::NoSpace),
             // Applying it reports the error.
             Err(_) => Ok(()),
         }
     }
 
-    fn check(&self, command: &Command, view: &View, access: Access) -> Result<WriteClass, Rejection> {
-        if access == Access::Nothing {
+    fn check(&self, command: &Command, view: &View, access: WriteAccess) -> Result<WriteClass, Rejection> {
+        if access == WriteAccess::Nothing {
             return Err(Rejection::NoSpace);
         }
         let Some(kind) = &command.kind else {
@@ -143,13 +143,13 @@ impl Admission {
         let is_reserved_grant = matches!(kind, Kind::LeaseGrant(_)) && self.gate.admits_lease_grants();
         let is_admitted = !stores
             || match access {
-                Access::Everything => true,
-                Access::NoLowPriority => priority != Priority::Low,
-                Access::Reserve => {
+                WriteAccess::Everything => true,
+                WriteAccess::NoLowPriority => priority != Priority::Low,
+                WriteAccess::Reserve => {
                     is_reserved_grant && self.take_reserved_grant()
                         || priority == Priority::High && !writes::grows(kind, view)
                 }
-                Access::NoData | Access::Nothing => false,
+                WriteAccess::NoData | WriteAccess::Nothing => false,
             };
         if !is_admitted {
             return Err(Rejection::NoSpace);

@@ -2,7 +2,7 @@
 //!
 //! etcd's tools compute quota usage as size / quota, and reclaimable space as size minus size in use.
 
-use crate::maintenance::Sizes;
+use crate::maintenance::SizeMetrics;
 use crate::member::Member;
 use almadia_consensus::{BackgroundJob, ConsensusStopped, Urgency};
 use almadia_metrics::Gauge;
@@ -81,7 +81,10 @@ impl Member {
         let _running = DefragmentGuard::begin(&storage.sizes().defragmentations);
         let compacted = self.view().compacted();
         loop {
-            let (newest, sizes) = (self.inner.consensus.newest_view(), Sizes::clone(storage.sizes()));
+            let (newest, sizes) = (
+                self.inner.consensus.newest_view(),
+                SizeMetrics::clone(storage.sizes()),
+            );
             let piece = storage.keeper().run(move |keeper| {
                 let view = newest.load();
                 let has_more = keeper.defragment(&view, compacted);

@@ -63,16 +63,16 @@ pub struct Event {
 
 /// A ring buffer of recent events. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct EventLog(Arc<Mutex<Ring>>);
+pub struct EventLog(Arc<Mutex<EventRingBuffer>>);
 
 #[derive(Debug, Default)]
-struct Ring {
+struct EventRingBuffer {
     written: u64,
     events: VecDeque<Event>,
 }
 
 impl EventLog {
-    fn ring(&self) -> MutexGuard<'_, Ring> {
+    fn ring(&self) -> MutexGuard<'_, EventRingBuffer> {
         self.0.lock().expect("no task panics while holding the event log")
     }
 

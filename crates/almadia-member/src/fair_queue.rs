@@ -68,7 +68,7 @@ impl ClientId {
 /// A hierarchical fair queue. Items with the same client, priority and size class are served in FIFO order.
 #[derive(Debug)]
 pub struct FairQueue<T> {
-    root: Node<T>,
+    root: SchedulerNode<T>,
     weight_min: u64,
 }
 
@@ -80,11 +80,11 @@ pub struct FlowHead {
     pub client: ClientId,
     /// Whether the item belongs to a sparse flow, at any level.
     pub is_sparse: bool,
-    path: Path,
+    path: FlowPath,
 }
 
 /// The key of a flow at each level. At the first level, the key is the priority's stride.
-type Path = [u64; 4];
+type FlowPath = [u64; 4];
 
 #[derive(Debug)]
 struct Item<T> {
@@ -95,7 +95,7 @@ struct Item<T> {
 
 /// A node in the scheduling tree. Leaves hold only `items`, and inner nodes hold only non-empty flows.
 #[derive(Debug)]
-struct Node<T> {
+struct SchedulerNode<T> {
     len: usize,
     cost: u64,
     weight: u64,
@@ -112,7 +112,7 @@ struct Node<T> {
 
 #[derive(Debug)]
 struct Flow<T> {
-    node: Node<T>,
+    node: SchedulerNode<T>,
     turn: ServiceOrder,
     /// The virtual time charged per byte.
     stride: u64,
@@ -141,7 +141,7 @@ impl<T> FairQueue<T> {
     /// both bytes and item count.
     pub fn new(weight_min: u64) -> Self {
         Self {
-            root: Node::new(),
+            root: SchedulerNode::new(),
             weight_min: weight_min.min(COST_MAX),
         }
     }
@@ -191,7 +191,7 @@ impl<T> FairQueue<T> {
 
     /// Returns the first flow head, in service order, for which `accepts` returns true.
     pub fn find(&self, mut accepts: impl FnMut(&FlowHead, &T) -> bool) -> Option<FlowHead> {
-        self.root.find(Path::default(), 0, false, &mut accepts)
+        self.root.find(FlowPath::default(), 0, false, &mut accepts)
     }
 
     /// Removes an item that [`FairQueue::find`] has returned, and charges its cost to its client.
@@ -238,8 +238,8 @@ impl<T> FairQueue<T> {
             .is_some()
     }
 
-    fn heaviest_path(&self) -> Option<Path> {
-        let (mut path, mut node) = (Path::default(), &self.root);
+    fn heaviest_path(&self) -> Option<FlowPath> {
+        let (mut path, mut node) = (FlowPath::default(), &self.root);
         for key in &mut path {
             *key = node.weights.last()?.1;
             node = &node.flows[&*key].node;
@@ -248,7 +248,7 @@ impl<T> FairQueue<T> {
     }
 }
 
-fn path_of(priority: Priority, client: ClientId, cost: u64) -> Path {
+fn path_of(priority: Priority, client: ClientId, cost: u64) -> FlowPath {
     let stride = match priority {
         Priority::High => 1,
         Priority::Low => LOW_STRIDE,
@@ -258,11 +258,11 @@ fn path_of(priority: Priority, client: ClientId, cost: u64) -> Path {
     [stride, client.user, client.connection, size_class as u64]
 }
 
-fn client_of([_, user, connection, _]: Path) -> ClientId {
+fn client_of([_, user, connection, _]: FlowPath) -> ClientId {
     ClientId { user, connection }
 }
 
-impl<T> Node<T> {
+impl<T> SchedulerNode<T> {
     fn new() -> Self {
         Self {
             len: 0,
@@ -314,7 +314,7 @@ impl<T> Node<T> {
 
     fn find(
         &self,
-        mut path: Path,
+        mut path: FlowPath,
         depth: usize,
         is_sparse: bool,
         accepts: &mut impl FnMut(&FlowHead, &T) -> bool,

@@ -1,7 +1,7 @@
 //! Rejects commands that store data while disk, memory or quota is exhausted.
 //!
 //! Commands are checked before they are appended, because all members must apply every committed entry. The write gate
-//! restricts commands in stages ([`Access`]), and reopens automatically.
+//! restricts commands in stages ([`WriteAccess`]), and reopens automatically.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -41,7 +41,7 @@ const DISK_BIT: u8 = 4;
 
 /// The usage of a resource relative to the limit at which puts are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Margin {
+pub(crate) enum ResourcePressure {
     Wide,
     /// The limit is near or reached: low-priority puts are rejected.
     Narrow,
@@ -51,7 +51,7 @@ pub(crate) enum Margin {
 
 /// The set of commands that the write gate admits, from least to most restrictive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Access {
+pub(crate) enum WriteAccess {
     Everything,
     /// All commands except low-priority ones that store data.
     NoLowPriority,
@@ -88,10 +88,10 @@ impl SpaceGate {
     }
 
     /// Sets the margin of `limit`, or of disk space if `limit` is `None`.
-    pub(crate) fn set_margin(&self, limit: Option<ResourceLimit>, margin: Margin) {
+    pub(crate) fn set_margin(&self, limit: Option<ResourceLimit>, margin: ResourcePressure) {
         let bit = limit.map_or(DISK_BIT, ResourceLimit::bit);
-        set_bit(&self.narrow, bit, margin != Margin::Wide);
-        set_bit(&self.spent, bit, margin == Margin::Spent);
+        set_bit(&self.narrow, bit, margin != ResourcePressure::Wide);
+        set_bit(&self.spent, bit, margin == ResourcePressure::Spent);
     }
 
     /// Sets whether any prefix has high priority.
@@ -129,34 +129,34 @@ impl SpaceGate {
     }
 
     /// Returns the commands allowed by this member's own resource usage.
-    pub(crate) fn access(&self) -> Access {
+    pub(crate) fn access(&self) -> WriteAccess {
         if self.rejects_all_writes() {
-            Access::Nothing
+            WriteAccess::Nothing
         } else if self.rejects_puts() {
             match self.spent.load(Ordering::Relaxed) {
-                0 => Access::Reserve,
-                _ => Access::NoData,
+                0 => WriteAccess::Reserve,
+                _ => WriteAccess::NoData,
             }
         } else if self.narrow.load(Ordering::Relaxed) != 0 {
-            Access::NoLowPriority
+            WriteAccess::NoLowPriority
         } else {
-            Access::Everything
+            WriteAccess::Everything
         }
     }
 
     /// Returns the commands allowed for local clients, for which this member may defer to the leader.
-    pub(crate) fn local_access(&self) -> Access {
+    pub(crate) fn local_access(&self) -> WriteAccess {
         let access = self.access();
         let defers = self.defers_to_leader.load(Ordering::Relaxed) && !self.is_reached(ResourceLimit::Quota);
-        if defers && access != Access::Nothing {
-            return Access::Everything;
+        if defers && access != WriteAccess::Nothing {
+            return WriteAccess::Everything;
         }
         access
     }
 
     /// Returns true while the remaining space is kept for high-priority writes.
     pub(crate) fn guards_reserve(&self) -> bool {
-        self.has_reserve() && self.local_access() >= Access::Reserve
+        self.has_reserve() && self.local_access() >= WriteAccess::Reserve
     }
 
     /// Returns true if lease grants may use the reserve. They may not while memory is low, as leases stay in memory.

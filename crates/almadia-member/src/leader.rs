@@ -7,7 +7,7 @@ use crate::access::leader_check::{AuthVersion, confirmed_view};
 use crate::corruption_check::{self, HashChecker};
 use crate::forward::client;
 use crate::leases::{Lessor, TtlLookup};
-use crate::maintenance::Records;
+use crate::maintenance::RepairRecords;
 use crate::membership::change_service::ChangeService;
 use crate::membership::reconcile::ClusterStatus;
 use crate::membership::request::{ChangeRequest, ChangeResponse};
@@ -58,7 +58,7 @@ pub enum LeaderRequestKind {
     StatusQuery(ReportOptions),
     /// Read the records at these positions to repair a segment. Any member can respond, except on older releases.
     #[prost(message, tag = "31")]
-    ReadRecords(Records),
+    ReadRecords(RepairRecords),
     /// Get the recipient's [`almadia_command::COMMANDS_VERSION`]. Releases with version 1 send an empty response.
     #[prost(bool, tag = "32")]
     CommandsVersion(bool),
@@ -149,7 +149,7 @@ pub enum LeaderResponseKind {
     StatusReport(Box<Report>),
     /// The response to [`LeaderRequestKind::ReadRecords`]: the first requested records that the member has.
     #[prost(message, tag = "31")]
-    Records(Records),
+    Records(RepairRecords),
     /// See [`LeaderRequestKind::CommandsVersion`].
     #[prost(uint32, tag = "32")]
     CommandsVersion(u32),

@@ -3,7 +3,7 @@
 //! At a limit, the write gate rejects commands that store data until deletions and compaction free enough space. The
 //! caller supplies the measurements. Limits apply only to new proposals, never to entries already in the log.
 
-use crate::gate::{Margin, ResourceLimit, SpaceGate};
+use crate::gate::{ResourceLimit, ResourcePressure, SpaceGate};
 
 /// Memory usage, in percent, at which puts are rejected. The rest is for in-flight requests, reads and a checkpoint.
 const MEMORY_PERCENT: u64 = 85;
@@ -65,13 +65,13 @@ impl Limits {
 }
 
 /// Classifies `used` relative to the limit `max`. The quota counts live data, so overwrites never exhaust its reserve.
-fn margin(limit: ResourceLimit, used: u64, max: u64) -> Margin {
+fn margin(limit: ResourceLimit, used: u64, max: u64) -> ResourcePressure {
     if limit == ResourceLimit::Memory && used >= max / MEMORY_PERCENT * RESERVE_MEMORY_PERCENT {
-        Margin::Spent
+        ResourcePressure::Spent
     } else if used >= max / 100 * LOW_PRIORITY_PERCENT {
-        Margin::Narrow
+        ResourcePressure::Narrow
     } else {
-        Margin::Wide
+        ResourcePressure::Wide
     }
 }
 

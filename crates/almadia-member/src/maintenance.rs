@@ -8,9 +8,9 @@ mod reserve;
 mod retention;
 mod space;
 
-pub(crate) use repair::{Records, send_records};
+pub(crate) use repair::{RepairRecords, send_records};
 
-use crate::gate::{Access, DiskSpace, SpaceGate};
+use crate::gate::{DiskSpace, SpaceGate, WriteAccess};
 use crate::limits::Limits;
 use crate::waiters::ProposalWaiters;
 use almadia_command::{LogIndex, MemberId, Revision};
@@ -20,7 +20,7 @@ use almadia_metrics::{Gauge, metrics};
 use almadia_store::disk::{DiskStore, ScrubResult};
 use almadia_store::{View, ViewAges};
 use almadia_wal::{Wal, WalError};
-use reserve::{ConsumerLog, DiskReading, DiskReserve};
+use reserve::{DiskReading, DiskReserve, PrefixUsageLog};
 use retention::{LogRetention, LogUsage};
 use space::{SpaceRequirement, Volumes, volume_share};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -51,7 +51,7 @@ const AMPLE_SPACE_FACTOR: u64 = 16;
 metrics! {
     /// File, volume and memory sizes as of the last maintenance pass.
     #[derive(Clone, Debug)]
-    pub struct Sizes {
+    pub struct SizeMetrics {
         pub disk_bytes: Gauge
             => "almadia_data_files_bytes", "Size in bytes of the store's segment files and manifest, excluding the WAL (see almadia_wal_bytes).";
         /// Bytes that a defragmentation would free.
@@ -81,7 +81,7 @@ metrics! {
     }
 }
 
-impl Sizes {
+impl SizeMetrics {
     /// Updates the file size metrics. Runs on the storage thread, so that updates cannot be reordered.
     pub(crate) fn measure_files(&self, keeper: &DiskStore, view: &View) {
         self.disk_bytes.set(keeper.disk_bytes() + keeper.manifest_bytes());
@@ -112,7 +112,7 @@ pub struct Maintenance {
     /// [`CHECKPOINT_BYTES`], or less in a simulation.
     pub checkpoint_bytes: u64,
     /// The size metrics that this task updates.
-    pub sizes: Arc<Sizes>,
+    pub sizes: Arc<SizeMetrics>,
     /// The proposal waiters, from which cancelled callers are removed periodically.
     pub waiters: Arc<ProposalWaiters>,
 }
@@ -286,7 +286,7 @@ impl Maintenance {
     async fn watch(&self, files: &DiskState) {
         let quota = self.limits.live_bytes_max.unwrap_or(0);
         self.sizes.quota_bytes.set(quota);
-        let (mut reserve, mut consumers) = (DiskReserve::default(), ConsumerLog::default());
+        let (mut reserve, mut consumers) = (DiskReserve::default(), PrefixUsageLog::default());
         let (mut views, started_at) = (ViewAges::default(), Instant::now());
         loop {
             let view_age = views.sample(&self.consensus.view(), started_at.elapsed());
@@ -311,7 +311,7 @@ impl Maintenance {
                 }
             };
             self.check_wal(files);
-            if self.gate.access() != Access::Everything {
+            if self.gate.access() != WriteAccess::Everything {
                 consumers.report(&self.consensus.view(), self.gate.rejects_puts());
             }
             self.consensus

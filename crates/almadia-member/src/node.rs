@@ -16,7 +16,7 @@ mod storage;
 pub use force_new_cluster::{ForceNewCluster, Survivor};
 pub use peer_acceptor::PeerAcceptor;
 pub use peer_identity::PeerIdentity;
-pub use storage::{LogEnd, StorageDriver};
+pub use storage::{StorageDriver, WalExitFuture};
 
 use crate::bootstrap::{BootstrapError, BootstrapOptions, BootstrapService, InitialPeer, InitialState};
 use crate::limits::Limits;
@@ -34,7 +34,7 @@ use almadia_disk::{Disk, DiskError};
 use almadia_identity::{Identity, IdentityError};
 use almadia_store::disk::StorageError;
 use almadia_wal::WalError;
-use force_new_cluster::Recovery;
+use force_new_cluster::ForcedRecovery;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -47,6 +47,9 @@ use tracing::{error, info, warn};
 
 #[doc(hidden)]
 pub use self::{JoiningNode as Joining, OpenedNode as Opened, StopReason as Ending};
+
+#[doc(hidden)]
+pub use self::WalExitFuture as LogEnd;
 
 /// Timeout for draining client requests during shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
@@ -198,7 +201,7 @@ pub struct OpenedNode {
     identity: Identity,
     peer_identity: PeerIdentity,
     /// A pending forced recovery. If set, `identity` has not been persisted yet.
-    recovery: Option<Recovery>,
+    recovery: Option<ForcedRecovery>,
     published_name: Option<String>,
     start_options: StartOptions,
     is_read_replica: bool,

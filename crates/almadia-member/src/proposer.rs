@@ -17,16 +17,16 @@ use crate::overlap::BatchOverlap;
 use crate::waiters::{ProposalResult, ProposalWaiters, Rejection};
 use almadia_command::{MemberId, Proposal, Term, Ticket};
 use almadia_consensus::{Consensus, LeaderState, RejectionSink};
-use backlog::{BATCH_MAX, Queued};
+use backlog::{BATCH_MAX, QueuedCommand};
 use closed_loop::ClosedLoopDetector;
-use queue::{Inbox, QueuedProposal};
+use queue::{ProposerInbox, QueuedProposal};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use window::{Capacity, SendWindow};
+use window::{SendWindow, WindowCapacity};
 
 /// Time after which the next batch may overlap a slow one. Large batches get more time, because they are CPU-bound.
 const OVERLAP_AFTER: Duration = Duration::from_millis(1);
@@ -41,7 +41,7 @@ const BATCH_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Time for which the queue is considered shared after consecutive commands came from different users.
 const SHARED_FOR: Duration = Duration::from_secs(2);
 
-type Batch = Vec<Queued<QueuedProposal>>;
+type Batch = Vec<QueuedCommand<QueuedProposal>>;
 
 struct LocalRejections(Arc<ProposalWaiters>);
 
@@ -62,7 +62,7 @@ pub fn start(
     timeout: Duration,
 ) -> ProposalQueue {
     let (wake, wake_rx) = mpsc::channel(1);
-    let inbox = Arc::<Inbox>::default();
+    let inbox = Arc::<ProposerInbox>::default();
     inbox.backlog().set_paging(consensus.view().paging().cloned());
     let proposer = Proposer {
         own,
@@ -94,7 +94,7 @@ struct Proposer {
     rejections: Arc<dyn RejectionSink>,
     forward: mpsc::Sender<ForwardMessage>,
     standing: watch::Receiver<LeaderState>,
-    inbox: Arc<Inbox>,
+    inbox: Arc<ProposerInbox>,
     wake: mpsc::Receiver<()>,
     window: SendWindow,
     closed_loop: ClosedLoopDetector,
@@ -219,7 +219,7 @@ impl Proposer {
     }
 
     /// Fills the batch, and returns the capacity that is left.
-    fn take(&mut self, time_ms: u64, batch: &mut Batch) -> Capacity {
+    fn take(&mut self, time_ms: u64, batch: &mut Batch) -> WindowCapacity {
         let now = Instant::now();
         let window_time_ms = match time_ms {
             0 => (now - self.started_at).as_millis() as u64,

@@ -11,9 +11,9 @@ use crate::forward::client;
 use crate::gate::SpaceGate;
 use crate::health;
 use crate::leader::{LeaderClient, LeaderService};
-use crate::leases::{LeaseClient, Lessor, LessorParts};
+use crate::leases::{LeaseClient, Lessor, LessorContext};
 use crate::limits::Limits;
-use crate::maintenance::{CHECKPOINT_BYTES, Maintenance, Sizes};
+use crate::maintenance::{CHECKPOINT_BYTES, Maintenance, SizeMetrics};
 use crate::member::{Inner, Member};
 use crate::membership::change_service::ChangeService;
 use crate::membership::maintenance::{self as membership_maintenance, PublishedInfo};
@@ -24,7 +24,8 @@ use crate::reads::ReadQueue;
 use crate::storage::MemberStorage;
 use almadia_command::{ClusterId, MemberId};
 use almadia_consensus::{
-    Consensus, ConsensusStopped, MemberInfo, Parts, PeerNetwork, Settings, StartOptions, StorageHandle,
+    Consensus, ConsensusDependencies, ConsensusStopped, MemberInfo, PeerNetwork, Settings, StartOptions,
+    StorageHandle,
 };
 use almadia_disk::Disk;
 use almadia_store::Store;
@@ -80,13 +81,13 @@ struct LeaderServices {
 
 impl LeaderServices {
     fn start(
-        timing: &Timing,
+        timing: &LeaderServiceOptions,
         consensus: &Consensus,
         forward: &mpsc::Sender<client::ForwardMessage>,
         proposals: &ProposalQueue,
         updates: &AppliedUpdates,
     ) -> Self {
-        let lessor = Lessor::start(LessorParts {
+        let lessor = Lessor::start(LessorContext {
             consensus: consensus.clone(),
             proposals: proposals.clone(),
             applied: updates.applied.clone(),
@@ -117,13 +118,13 @@ impl LeaderServices {
 
 /// The options that the leader's services need.
 #[derive(Clone, Copy)]
-struct Timing {
+struct LeaderServiceOptions {
     own: MemberId,
     election_max_ms: u64,
     request_limit: Duration,
 }
 
-impl Timing {
+impl LeaderServiceOptions {
     fn of(parts: &MemberOptions) -> Self {
         Self {
             own: parts.own,
@@ -137,7 +138,7 @@ impl Timing {
 struct HealthSignals {
     quarantine: Quarantine,
     gate: SpaceGate,
-    sizes: Arc<Sizes>,
+    sizes: Arc<SizeMetrics>,
 }
 
 /// Starts the log, store and disk maintenance tasks.
@@ -224,10 +225,10 @@ impl Member {
         let (sink, updates) = apply_events::subscribe(&parts.store, parts.drawn);
         let watches = parts.store.watches();
         tokio::spawn(watches.clone().run());
-        let timing = Timing::of(&parts);
+        let timing = LeaderServiceOptions::of(&parts);
         let runtime = parts.consensus_runtime;
         let (own, wal, keeper) = (parts.own, parts.wal.clone(), parts.keeper.clone());
-        let consensus = Parts {
+        let consensus = ConsensusDependencies {
             own,
             settings: parts.settings,
             wal: parts.wal,
@@ -290,7 +291,7 @@ impl Member {
 
 async fn start_consensus(
     runtime: &Handle,
-    parts: Parts,
+    parts: ConsensusDependencies,
     options: StartOptions,
     founders: Vec<(MemberId, MemberInfo)>,
 ) -> Result<Consensus, almadia_consensus::ConsensusStopped> {

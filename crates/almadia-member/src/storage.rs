@@ -4,7 +4,7 @@
 
 use crate::gate::SpaceGate;
 use crate::log_dump::LogPage;
-use crate::maintenance::Sizes;
+use crate::maintenance::SizeMetrics;
 use almadia_command::LogIndex;
 use almadia_consensus::StorageHandle;
 use almadia_store::WatchHub;
@@ -21,7 +21,7 @@ pub(crate) struct MemberStorage {
     wal: Wal,
     keeper: StorageHandle,
     gate: SpaceGate,
-    sizes: Arc<Sizes>,
+    sizes: Arc<SizeMetrics>,
 }
 
 impl MemberStorage {
@@ -30,7 +30,7 @@ impl MemberStorage {
         wal: Wal,
         keeper: StorageHandle,
         gate: SpaceGate,
-        sizes: Arc<Sizes>,
+        sizes: Arc<SizeMetrics>,
     ) -> Self {
         Self {
             watches,
@@ -53,7 +53,7 @@ impl MemberStorage {
         &self.gate
     }
 
-    pub(crate) fn sizes(&self) -> &Sizes {
+    pub(crate) fn sizes(&self) -> &SizeMetrics {
         &self.sizes
     }
 

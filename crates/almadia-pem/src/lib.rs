@@ -11,6 +11,9 @@ use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use std::fmt;
 
+#[doc(hidden)]
+pub use self::PemBlock as Part;
+
 /// A decoder that accepts missing padding and nonzero trailing bits, for compatibility with Go and OpenSSL.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
@@ -98,7 +101,7 @@ impl fmt::Display for Label {
 
 /// One block of a PEM file.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Part {
+pub struct PemBlock {
     /// The block's type.
     pub label: Label,
     /// Line number of the BEGIN marker, starting at 1.
@@ -110,10 +113,10 @@ pub struct Part {
 }
 
 /// Omits the contents, so that keys are never logged.
-impl fmt::Debug for Part {
+impl fmt::Debug for PemBlock {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
-            .debug_struct("Part")
+            .debug_struct("PemBlock")
             .field("label", &self.label)
             .field("line", &self.line)
             .finish_non_exhaustive()
@@ -172,13 +175,13 @@ pub enum PemError {
 ///
 /// # Errors
 /// Reports the first malformed block.
-pub fn read(file: &[u8]) -> Result<Vec<Part>, PemError> {
+pub fn read(file: &[u8]) -> Result<Vec<PemBlock>, PemError> {
     let text = text::plain(file);
     let mut parts = Vec::new();
     let mut open: Option<OpenBlock> = None;
-    let mut lines = text::Lines::default();
+    let mut lines = text::LineCounter::default();
     let mut passed = 0;
-    while let Some(marker) = Marker::next(&text, passed) {
+    while let Some(marker) = BoundaryMarker::next(&text, passed) {
         let line = lines.number(&text, marker.start);
         let before = &text[passed.max(text::line_start(&text, marker.start))..marker.start];
         if text::is_comment(&text, marker.start) {
@@ -225,7 +228,7 @@ struct OpenBlock<'a> {
 }
 
 impl OpenBlock<'_> {
-    fn close(&self, body: &[u8]) -> Result<Part, PemError> {
+    fn close(&self, body: &[u8]) -> Result<PemBlock, PemError> {
         let (headers, body) = text::headers(body);
         let digits: Vec<u8> = body
             .iter()
@@ -236,7 +239,7 @@ impl OpenBlock<'_> {
             line: self.line,
             label: self.label,
         })?;
-        Ok(Part {
+        Ok(PemBlock {
             label: self.label,
             line: self.line,
             is_encrypted: headers.windows(9).any(|window| window == b"ENCRYPTED"),
@@ -246,12 +249,12 @@ impl OpenBlock<'_> {
 }
 
 /// The position of a BEGIN or END.
-struct Marker {
+struct BoundaryMarker {
     start: usize,
     begins: bool,
 }
 
-impl Marker {
+impl BoundaryMarker {
     fn next(text: &[u8], from: usize) -> Option<Self> {
         let mut at = from;
         while let Some(found) = text::find(&text[at..], b"-----") {

@@ -105,12 +105,12 @@ pub(crate) fn find(text: &[u8], part: &[u8]) -> Option<usize> {
 
 /// Maps byte offsets to line numbers. Offsets must be passed in ascending order.
 #[derive(Default)]
-pub(crate) struct Lines {
+pub(crate) struct LineCounter {
     counted: usize,
     newlines: usize,
 }
 
-impl Lines {
+impl LineCounter {
     /// Returns the line number of an offset, starting at 1.
     pub(crate) fn number(&mut self, text: &[u8], at: usize) -> usize {
         let new = &text[self.counted..at];

@@ -4,8 +4,8 @@
 
 mod socket;
 
-use crate::handshakes::Handshakes;
-use crate::listen::{self, BoundListener, DetectedProtocol, ListenError};
+use crate::handshakes::PendingHandshakes;
+use crate::listen::{self, BoundListener, ListenError, ListenerProtocol};
 use crate::log_throttle::SharedLogThrottle;
 use crate::transport::{Socket, Transport};
 use almadia_net::tls::{Acceptor, CLIENT_CERTIFICATE_FLAGS, HandshakeFailure};
@@ -222,7 +222,7 @@ struct ClientAcceptor {
 
 impl ClientAcceptor {
     async fn accept_all(self, listener: Arc<BoundListener>, tls: Option<Arc<Acceptor>>) {
-        let mut handshakes = Handshakes::new(HANDSHAKES_MAX);
+        let mut handshakes = PendingHandshakes::new(HANDSHAKES_MAX);
         loop {
             let permit = listen::permit(&self.permits).await;
             let (socket, peer) = listener.accept().await;
@@ -239,7 +239,7 @@ impl ClientAcceptor {
                         return;
                     }
                 }
-                Some(tls) if listener.speaks == DetectedProtocol::Either => {
+                Some(tls) if listener.speaks == ListenerProtocol::Either => {
                     handshakes.begin(door.tell_apart(tls, comer));
                 }
                 Some(tls) => handshakes.begin(door.shake_hands(tls, comer)),

@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 use tokio::task::{AbortHandle, JoinSet};
 
 /// The handshakes in progress. Dropping this aborts them.
-pub(crate) struct Handshakes {
+pub(crate) struct PendingHandshakes {
     count_max: usize,
     tasks: JoinSet<()>,
     oldest_first: VecDeque<AbortHandle>,
 }
 
-impl Handshakes {
+impl PendingHandshakes {
     /// Creates an empty set that runs up to `count_max` handshakes concurrently.
     pub(crate) fn new(count_max: usize) -> Self {
         Self {
@@ -46,7 +46,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_oldest_handshake_is_aborted_at_limit() {
-        let mut handshakes = Handshakes::new(COUNT_MAX);
+        let mut handshakes = PendingHandshakes::new(COUNT_MAX);
         let mut gone = Vec::new();
         for _ in 0..COUNT_MAX {
             let (held, dropped) = tokio::sync::oneshot::channel::<()>();
@@ -69,7 +69,7 @@ mod tests {
 
     #[tokio::test]
     async fn finished_handshakes_free_their_slots() {
-        let mut handshakes = Handshakes::new(COUNT_MAX);
+        let mut handshakes = PendingHandshakes::new(COUNT_MAX);
         let (held, mut dropped) = tokio::sync::oneshot::channel::<()>();
         handshakes.begin(async move {
             let _held = held;

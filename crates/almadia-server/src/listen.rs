@@ -17,7 +17,7 @@ use std::os::unix::net::UnixStream as BlockingUnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tcp::Families;
+use tcp::AddressFamilies;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
@@ -70,13 +70,13 @@ fn remedy(cause: &io::Error) -> &'static str {
 /// A listening socket for peers or clients.
 #[derive(Debug)]
 pub(crate) struct BoundListener {
-    pub(crate) speaks: DetectedProtocol,
+    pub(crate) speaks: ListenerProtocol,
     place: ListenSocket,
 }
 
 /// The protocol that a listener expects on new connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DetectedProtocol {
+pub(crate) enum ListenerProtocol {
     Plain,
     /// Connections start with a TLS handshake.
     Tls,
@@ -84,7 +84,7 @@ pub(crate) enum DetectedProtocol {
     Either,
 }
 
-impl DetectedProtocol {
+impl ListenerProtocol {
     fn new(is_tls: bool) -> Self {
         if is_tls { Self::Tls } else { Self::Plain }
     }
@@ -129,7 +129,7 @@ pub(crate) async fn bind(urls: &[ConfiguredUrl]) -> Result<Vec<BoundListener>, L
     for ConfiguredUrl { text, url, .. } in urls {
         if let Some((_, bound)) = places.iter().find(|(known, _)| is_same_place(known, url)) {
             for listener in &mut listeners[bound.clone()] {
-                listener.speaks = listener.speaks.and(DetectedProtocol::new(url.is_tls()));
+                listener.speaks = listener.speaks.and(ListenerProtocol::new(url.is_tls()));
             }
             continue;
         }
@@ -142,7 +142,7 @@ pub(crate) async fn bind(urls: &[ConfiguredUrl]) -> Result<Vec<BoundListener>, L
                     cause,
                 })?;
                 listeners.push(BoundListener {
-                    speaks: DetectedProtocol::new(*is_tls),
+                    speaks: ListenerProtocol::new(*is_tls),
                     place: ListenSocket::Unix(listener, RemoveOnDrop(path.clone())),
                 });
             }
@@ -164,22 +164,26 @@ fn is_same_place(one: &ClientUrl, other: &ClientUrl) -> bool {
 }
 
 /// Chooses the address families for a wildcard: both, unless another host in `urls` uses the same port.
-fn families(url: &Url, urls: &[ConfiguredUrl]) -> Families {
+fn families(url: &Url, urls: &[ConfiguredUrl]) -> AddressFamilies {
     let shares_port = |other: &ConfiguredUrl| matches!(&other.url, ClientUrl::Net(other) if other.port == url.port && other.host != url.host);
     if url.port != 0 && urls.iter().any(shares_port) {
-        Families::Own
+        AddressFamilies::Own
     } else {
-        Families::Both
+        AddressFamilies::Both
     }
 }
 
-async fn bind_net(text: &str, url: &Url, families: Families) -> Result<Vec<BoundListener>, ListenError> {
+async fn bind_net(
+    text: &str,
+    url: &Url,
+    families: AddressFamilies,
+) -> Result<Vec<BoundListener>, ListenError> {
     let error = |cause| ListenError::Bind {
         url: text.to_owned(),
         cause,
     };
     let listening = |(listener, address)| BoundListener {
-        speaks: DetectedProtocol::new(url.is_tls),
+        speaks: ListenerProtocol::new(url.is_tls),
         place: ListenSocket::Tcp(listener, address),
     };
     let mut listeners = Vec::new();
@@ -257,9 +261,9 @@ impl BoundListener {
             ListenSocket::Unix(_, path) => (["unix", "unixs"], path.0.display().to_string()),
         };
         let spoken = match self.speaks {
-            DetectedProtocol::Plain => &schemes[..1],
-            DetectedProtocol::Tls => &schemes[1..],
-            DetectedProtocol::Either => &schemes[..],
+            ListenerProtocol::Plain => &schemes[..1],
+            ListenerProtocol::Tls => &schemes[1..],
+            ListenerProtocol::Either => &schemes[..],
         };
         spoken
             .iter()

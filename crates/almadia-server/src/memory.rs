@@ -18,7 +18,7 @@ const SHARE_PERCENT: u64 = 60;
 const LIMIT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The store's memory budget and the process memory limit.
-pub(crate) struct Budgets {
+pub(crate) struct MemoryLimits {
     /// `--memory-budget-bytes`: `None` selects the default percentage, and 0 means unlimited.
     asked_bytes: Option<u64>,
     /// The process memory limit, or `u64::MAX` if the system reports none.
@@ -26,8 +26,8 @@ pub(crate) struct Budgets {
     pub(crate) paging: Arc<PagingBudget>,
 }
 
-impl Budgets {
-    /// Reads the memory limit, and polls it on the current runtime while the result or [`Budgets::of_process`] is held.
+impl MemoryLimits {
+    /// Reads the memory limit, and polls it on the current runtime while the result or [`MemoryLimits::of_process`] is held.
     pub(crate) fn follow(asked_bytes: Option<u64>) -> Arc<Self> {
         let budgets = Self::read(asked_bytes, Path::new("/"));
         let weak = Arc::downgrade(&budgets);
@@ -174,7 +174,7 @@ mod tests {
         }
 
         // The pod is resized.
-        let [default, asked] = [None, Some(7)].map(|asked| Budgets::read(asked, root.path()));
+        let [default, asked] = [None, Some(7)].map(|asked| MemoryLimits::read(asked, root.path()));
         assert_eq!(default.paging.budget_bytes(), 240_000);
         write("sys/fs/cgroup/a/b/memory.max", "100000\n");
         assert_eq!(
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn process_has_budget_unless_disabled() {
-        let budget = |asked| Budgets::read(asked, Path::new("/")).of_process();
+        let budget = |asked| MemoryLimits::read(asked, Path::new("/")).of_process();
         let default = budget(None).expect("Linux tells");
         let used = (default.used)().expect("Linux tells");
         assert!(used > 0 && used < default.bytes_max);

@@ -18,7 +18,7 @@ const CERTIFICATES_KEPT: Duration = Duration::from_secs(30);
 metrics! {
     /// WAL write and sync latencies. Clones share their state.
     #[derive(Clone, Debug)]
-    pub struct LogTimes {
+    pub struct WalLatencies {
         pub writes: Histogram = Histogram::of_disk()
             => "etcd_disk_wal_write_duration_seconds", "The latency distributions of write called by WAL.";
         pub syncs: Histogram = Histogram::of_disk()
@@ -37,13 +37,13 @@ metrics! {
     }
 }
 
-/// A member's disk, network and certificate metrics, including [`LogTimes`]. Clones share their state.
+/// A member's disk, network and certificate metrics, including [`WalLatencies`]. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct ServerMetrics {
-    log: LogTimes,
+    log: WalLatencies,
     /// Peer traffic counters.
     pub traffic: Traffic,
-    certificates: Arc<Certificates>,
+    certificates: Arc<CertificateExpiryCache>,
 }
 
 /// The name used by earlier releases.
@@ -85,7 +85,7 @@ pub struct PeerTraffic {
 pub(crate) struct ConnectionGuard(Arc<PeerTraffic>);
 
 #[derive(Debug)]
-struct Certificates {
+struct CertificateExpiryCache {
     /// The purpose and path of each certificate file.
     files: Vec<(&'static str, PathBuf)>,
     /// The cached expiry times, and when they were read.
@@ -154,15 +154,15 @@ impl Drop for ConnectionGuard {
 }
 
 impl Deref for ServerMetrics {
-    type Target = LogTimes;
+    type Target = WalLatencies;
 
-    fn deref(&self) -> &LogTimes {
+    fn deref(&self) -> &WalLatencies {
         &self.log
     }
 }
 
 impl ServerMetrics {
-    pub(crate) fn new(config: &ServerConfig, log: LogTimes, traffic: Traffic) -> Self {
+    pub(crate) fn new(config: &ServerConfig, log: WalLatencies, traffic: Traffic) -> Self {
         let (client, peer) = (&config.tls.client, &config.tls.peer);
         let named = [
             ("client", auto::certificate_of(client, &config.data_dir)),
@@ -175,7 +175,7 @@ impl ServerMetrics {
             .into_iter()
             .filter_map(|(purpose, path)| Some((purpose, path?)))
             .collect();
-        let certificates = Certificates {
+        let certificates = CertificateExpiryCache {
             files,
             read: Mutex::default(),
         };
@@ -233,12 +233,12 @@ impl ServerMetrics {
 
 /// Measures write and sync latency on the WAL thread.
 pub(crate) struct LogTimer {
-    times: LogTimes,
+    times: WalLatencies,
     begun: Option<Instant>,
 }
 
 impl LogTimer {
-    pub(crate) fn new(times: LogTimes) -> Self {
+    pub(crate) fn new(times: WalLatencies) -> Self {
         Self { times, begun: None }
     }
 }
@@ -296,7 +296,7 @@ mod tests {
         let mut config = ServerConfig::default();
         config.tls.client.certificate = Some(path);
         config.tls.peer.certificate = Some(directory.path().join("not there"));
-        let metrics = ServerMetrics::new(&config, LogTimes::default(), Traffic::default());
+        let metrics = ServerMetrics::new(&config, WalLatencies::default(), Traffic::default());
         let ends = metrics.certificates_end();
         assert_eq!(ends.len(), 1);
         let (purpose, end) = ends[0];
@@ -321,13 +321,13 @@ mod tests {
         let last = certificate::read_chain(&path).unwrap()[1].not_after;
         let mut config = ServerConfig::default();
         config.tls.peer.trusted_ca = Some(path);
-        let metrics = ServerMetrics::new(&config, LogTimes::default(), Traffic::default());
+        let metrics = ServerMetrics::new(&config, WalLatencies::default(), Traffic::default());
         assert_eq!(metrics.certificates_end(), [("peer-ca", last)]);
     }
 
     #[test]
     fn wal_writes_and_syncs_are_timed() {
-        let times = LogTimes::default();
+        let times = WalLatencies::default();
         let counts = || [&times.writes, &times.syncs].map(|times| times.read().count());
         let mut timer = LogTimer::new(times.clone());
         timer.group_ends(GroupStats::default());

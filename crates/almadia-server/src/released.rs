@@ -17,8 +17,8 @@ pub mod data_dir {
 pub mod tls {
     pub use almadia_net::tls::{
         AcceptedStream as Handshaken, Acceptor, CipherSuite, ClientFiles, Connector, FileError,
-        HandshakeFailure, NotConnected, Scope, TlsError, TlsFiles, TlsSettings, Trust, Version, certificate,
-        issue, server_name, wording,
+        HandshakeFailure, Scope, TlsConnectError as NotConnected, TlsError, TlsFiles, TlsSettings, Trust,
+        Version, certificate, issue, server_name, wording,
     };
 }
 

@@ -11,7 +11,7 @@ use crate::first_start;
 use crate::leader_label;
 use crate::listen::ListenError;
 use crate::memory;
-use crate::metrics::{LogTimes, ServerMetrics};
+use crate::metrics::{ServerMetrics, WalLatencies};
 use crate::peers::{Accept, AcceptedPipe, LocalPeer, PeerDialer, PeerListener};
 use crate::signals::Stop;
 use crate::starting::{MemberHandles, ServeFromStart, StartupHandles, StartupState};
@@ -141,7 +141,7 @@ impl From<NodeError> for ServerError {
 pub struct Server {
     node: Node,
     local_peer: LocalPeer,
-    log_times: LogTimes,
+    log_times: WalLatencies,
     _peers: AbortOnDrop,
     _duplicates: AbortOnDrop,
     /// Reloads certificates while the member runs.
@@ -307,7 +307,7 @@ impl Server {
         almadia_data_dir::prepare(&config.data_dir, config.initial_state)?;
         let wal_dir = WalDirectory::open(&config.data_dir, &disk, checked.wal_dir.as_deref())?;
         let disk = wal_dir.as_ref().map_or(disk, WalDirectory::disk);
-        let budgets = memory::Budgets::follow(config.memory_bytes_max);
+        let budgets = memory::MemoryLimits::follow(config.memory_bytes_max);
         let options = node_options(config, peers, &budgets);
         let opened = Node::open_with(options, disk.clone(), random, &checked.force_new_cluster)?
             .with_published_name(checked.published_name.clone())
@@ -380,7 +380,7 @@ fn unix_time_ms() -> u64 {
     u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn node_options(config: &ServerConfig, peers: &Handle, budgets: &Arc<memory::Budgets>) -> NodeOptions {
+fn node_options(config: &ServerConfig, peers: &Handle, budgets: &Arc<memory::MemoryLimits>) -> NodeOptions {
     NodeOptions {
         group: config.group,
         name: config.name.clone(),

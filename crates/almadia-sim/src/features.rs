@@ -8,7 +8,7 @@ pub(crate) const SHORT_CHECKPOINT_BYTES: u64 = 32 * 1024;
 
 /// The optional features of one run.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Features {
+pub(crate) struct RunFeatures {
     /// Enables the episodes of [`crate::faults::stress`], a short log, and a continuously renewed lease.
     pub(crate) has_stress: bool,
     /// The members have different values of `--leader-priority`.
@@ -17,7 +17,7 @@ pub(crate) struct Features {
     pub(crate) has_replica: bool,
 }
 
-impl Features {
+impl RunFeatures {
     /// The `--leader-priority` of a machine's member.
     pub(crate) fn leader_priority(self, machine: usize) -> u32 {
         if self.has_priorities {

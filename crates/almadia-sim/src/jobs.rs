@@ -3,23 +3,26 @@
 //! Each process runs one single-threaded simulation at a time. Tokio has process-wide counters, so concurrent
 //! simulations would affect each other.
 
-use crate::report::Sum;
+use crate::report::RunTotals;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
+
+#[doc(hidden)]
+pub use self::WorkShare as Share;
 
 /// Prefix of the line in which a child process reports its totals.
 const SUM: &str = "SUM ";
 
 /// The subset of the work assigned to one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Share {
+pub struct WorkShare {
     /// Zero-based index of this share.
     pub index: u64,
     /// The number of shares.
     pub of: u64,
 }
 
-impl Share {
+impl WorkShare {
     /// The share that covers all the work.
     pub const WHOLE: Self = Self { index: 0, of: 1 };
 
@@ -43,7 +46,7 @@ impl Share {
 }
 
 /// Prints a share's totals as its last line of output.
-pub fn tell(sum: &Sum) {
+pub fn tell(sum: &RunTotals) {
     println!(
         "{SUM}{}",
         serde_json::to_string(sum).expect("numbers and names have a form in JSON")
@@ -55,7 +58,7 @@ pub fn tell(sum: &Sum) {
 ///
 /// # Errors
 /// Fails if a process cannot be started.
-pub fn run(arguments: &[String], jobs: u64) -> Result<(Sum, bool), String> {
+pub fn run(arguments: &[String], jobs: u64) -> Result<(RunTotals, bool), String> {
     let program =
         std::env::current_exe().map_err(|error| format!("this program cannot be found: {error}"))?;
     let started = (0..jobs).map(|index| {
@@ -74,7 +77,7 @@ pub fn run(arguments: &[String], jobs: u64) -> Result<(Sum, bool), String> {
             let output = child.stdout.take().expect("it was asked for");
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 match line.strip_prefix(SUM) {
-                    Some(sum) => told = serde_json::from_str::<Sum>(sum).ok(),
+                    Some(sum) => told = serde_json::from_str::<RunTotals>(sum).ok(),
                     None => println!("{line}"),
                 }
             }
@@ -83,7 +86,7 @@ pub fn run(arguments: &[String], jobs: u64) -> Result<(Sum, bool), String> {
         })
     });
     let readers: Vec<_> = readers.collect();
-    let mut sum = Sum::default();
+    let mut sum = RunTotals::default();
     let mut is_good = true;
     for reader in readers {
         let (told, was_good) = reader.join().expect("reading lines does not panic");
@@ -100,18 +103,18 @@ mod tests {
 
     #[test]
     fn shares_partition_the_work() {
-        let shares = [0, 1, 2].map(|index| Share { index, of: 3 });
+        let shares = [0, 1, 2].map(|index| WorkShare { index, of: 3 });
         for position in 0..10 {
             assert_eq!(shares.iter().filter(|share| share.has(position)).count(), 1);
         }
-        assert!(Share::WHOLE.has(7));
+        assert!(WorkShare::WHOLE.has(7));
     }
 
     #[test]
     fn parse_rejects_invalid_shares() {
-        assert_eq!(Share::parse("1/2"), Ok(Share { index: 1, of: 2 }));
+        assert_eq!(WorkShare::parse("1/2"), Ok(WorkShare { index: 1, of: 2 }));
         for wrong in ["2/2", "1", "x/2", ""] {
-            assert!(Share::parse(wrong).is_err(), "{wrong:?}");
+            assert!(WorkShare::parse(wrong).is_err(), "{wrong:?}");
         }
     }
 }

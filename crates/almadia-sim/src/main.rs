@@ -1,7 +1,7 @@
 //! `almadia-sim`: runs whole clusters from seeds and reports the results.
 
-use almadia_sim::jobs::Share;
-use almadia_sim::report::{MinimumCoverage, Sum, print_batch_failure, print_failure, print_timeline};
+use almadia_sim::jobs::WorkShare;
+use almadia_sim::report::{MinimumCoverage, RunTotals, print_batch_failure, print_failure, print_timeline};
 use almadia_sim::run::{Plan, Report, is_same_again, run};
 use almadia_sim::scenario::{ALL, Scenario};
 use almadia_sim::speed::core_us;
@@ -113,7 +113,7 @@ fn again(arguments: &Arguments) -> ExitCode {
 }
 
 /// Splits the work across several processes and returns the totals.
-fn in_jobs(arguments: &Arguments, jobs: u64) -> Result<(Sum, bool), String> {
+fn in_jobs(arguments: &Arguments, jobs: u64) -> Result<(RunTotals, bool), String> {
     let given = &arguments.0;
     let at = given.iter().position(|argument| argument == "--jobs");
     let at = at.expect("the number of jobs was read from there");
@@ -122,8 +122,8 @@ fn in_jobs(arguments: &Arguments, jobs: u64) -> Result<(Sum, bool), String> {
 }
 
 /// Returns this process's share of the work and the number of worker processes to start.
-fn share_and_jobs(arguments: &Arguments) -> Result<(Option<Share>, u64), String> {
-    let share = arguments.value("--share").map(Share::parse).transpose()?;
+fn share_and_jobs(arguments: &Arguments) -> Result<(Option<WorkShare>, u64), String> {
+    let share = arguments.value("--share").map(WorkShare::parse).transpose()?;
     Ok((share, arguments.number("--jobs")?.unwrap_or(1)))
 }
 
@@ -133,7 +133,7 @@ fn seeds(arguments: &Arguments) -> Result<bool, String> {
     let (sum, is_good) = if jobs > 1 {
         in_jobs(arguments, jobs)?
     } else {
-        run_seeds(arguments, share.unwrap_or(Share::WHOLE))?
+        run_seeds(arguments, share.unwrap_or(WorkShare::WHOLE))?
     };
     if share.is_some() {
         almadia_sim::jobs::tell(&sum);
@@ -154,7 +154,7 @@ fn seeds(arguments: &Arguments) -> Result<bool, String> {
     Ok(is_good && missing.is_none())
 }
 
-fn run_seeds(arguments: &Arguments, share: Share) -> Result<(Sum, bool), String> {
+fn run_seeds(arguments: &Arguments, share: WorkShare) -> Result<(RunTotals, bool), String> {
     plant(arguments)?;
     let seconds = arguments.number("--seconds")?.unwrap_or(360);
     let (first, count) = match arguments.number("--seed")? {
@@ -168,7 +168,7 @@ fn run_seeds(arguments: &Arguments, share: Share) -> Result<(Sum, bool), String>
         true => Some(1),
         false => arguments.number("--twice-every")?,
     };
-    let mut sum = Sum::default();
+    let mut sum = RunTotals::default();
     let began = Instant::now();
     let mut is_good = true;
     for seed in (first..first + count).filter(|seed| share.has(seed - first)) {
@@ -328,7 +328,7 @@ fn mutants(arguments: &Arguments) -> Result<bool, String> {
     let (sum, is_good) = if jobs > 1 {
         in_jobs(arguments, jobs)?
     } else {
-        catch_bugs(arguments, share.unwrap_or(Share::WHOLE))?
+        catch_bugs(arguments, share.unwrap_or(WorkShare::WHOLE))?
     };
     if share.is_some() {
         almadia_sim::jobs::tell(&sum);
@@ -339,7 +339,7 @@ fn mutants(arguments: &Arguments) -> Result<bool, String> {
 }
 
 #[cfg(feature = "planted")]
-fn catch_bugs(arguments: &Arguments, share: Share) -> Result<(Sum, bool), String> {
+fn catch_bugs(arguments: &Arguments, share: WorkShare) -> Result<(RunTotals, bool), String> {
     use almadia_command::planted::Mutant;
     use almadia_sim::mutants::{SEEDS_MAX, catch, is_clean, recorded};
     let from = arguments.number("--from")?.unwrap_or(1);
@@ -348,7 +348,7 @@ fn catch_bugs(arguments: &Arguments, share: Share) -> Result<(Sum, bool), String
         Some(name) => vec![bug_of(name)?],
         None => Mutant::ALL.to_vec(),
     };
-    let mut sum = Sum::default();
+    let mut sum = RunTotals::default();
     // Caches whether each run passes without a bug. Otherwise its failure proves nothing.
     let mut clean = std::collections::BTreeMap::new();
     let own = (0u64..).zip(&bugs).filter(|(position, _)| share.has(*position));

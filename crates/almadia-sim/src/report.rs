@@ -14,6 +14,9 @@ use std::fmt;
 #[doc(hidden)]
 pub use self::MinimumCoverage as Floors;
 
+#[doc(hidden)]
+pub use self::RunTotals as Sum;
+
 /// Number of timeline lines printed with a failure.
 const LINES_SHOWN: usize = 80;
 
@@ -23,7 +26,7 @@ const BATCH_SHRINK_MS_MAX: u64 = 1_600_000;
 
 /// Totals over several runs.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Sum {
+pub struct RunTotals {
     seeds: u64,
     failed: u64,
     simulated_ms: u64,
@@ -46,7 +49,7 @@ pub struct Sum {
     pub caught: u64,
 }
 
-impl Sum {
+impl RunTotals {
     /// Adds one run.
     pub fn add(&mut self, report: &Report) {
         self.seeds += 1;
@@ -116,7 +119,7 @@ pub struct MinimumCoverage {
 
 impl MinimumCoverage {
     /// Describes the first unmet minimum, if any.
-    pub fn missing(self, sum: &Sum) -> Option<String> {
+    pub fn missing(self, sum: &RunTotals) -> Option<String> {
         if sum.simulated_ms < self.hours * 3_600_000 {
             let hours = sum.simulated_ms as f64 / 3_600_000.0;
             return Some(format!("{hours:.1} simulated hours of {}", self.hours));
@@ -133,7 +136,7 @@ impl MinimumCoverage {
     }
 }
 
-impl fmt::Display for Sum {
+impl fmt::Display for RunTotals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
@@ -268,12 +271,12 @@ mod tests {
 
     #[test]
     fn merge_combines_totals() {
-        let part = |kind: &str, at_once| Sum {
+        let part = |kind: &str, at_once| RunTotals {
             seeds: 2,
             calls: 5,
             at_once,
             faults: BTreeMap::from([(kind.to_owned(), 3)]),
-            ..Sum::default()
+            ..RunTotals::default()
         };
         let mut sum = part("crash", 4);
         sum.merge(part("pause", 3));
@@ -285,11 +288,11 @@ mod tests {
 
     #[test]
     fn reports_insufficient_coverage() {
-        let sum = Sum {
+        let sum = RunTotals {
             simulated_ms: 7_200_000,
             calls: 50,
             at_once: 4,
-            ..Sum::default()
+            ..RunTotals::default()
         };
         let missing = |hours, operations| {
             let floors = MinimumCoverage {
@@ -316,9 +319,9 @@ mod tests {
             ..MinimumCoverage::default()
         };
         let (last, others) = KINDS.split_last().unwrap();
-        let mut sum = Sum {
+        let mut sum = RunTotals {
             faults: others.iter().map(|kind| ((*kind).to_owned(), 1)).collect(),
-            ..Sum::default()
+            ..RunTotals::default()
         };
         assert_eq!(floors.missing(&sum).unwrap(), format!("never happened: {last}"));
         sum.faults.insert((*last).to_owned(), 1);

@@ -6,7 +6,7 @@
 use crate::checks::cluster::{Failure, Observer};
 use crate::checks::{LeaseBounds, check_all};
 use crate::clients::{Clients, WorkloadConfig};
-use crate::faults::stress::Stress;
+use crate::faults::stress::StressScheduler;
 use crate::faults::{self, Applier, ScheduledFault};
 use crate::history::{Call, History, Outcome, PutRequest, Request, range_of};
 use crate::rng::{SeededRng, mix};
@@ -183,11 +183,11 @@ pub struct Report {
 }
 
 /// A run in progress.
-struct Run {
+struct SimulationRun {
     world: World,
     clients: Clients,
     applier: Applier,
-    stress: Stress,
+    stress: StressScheduler,
     observer: Observer,
     /// Final target size of a self-managed cluster.
     last_size: u32,
@@ -243,11 +243,11 @@ fn simulate(plan: &Plan, trace: Trace) -> Report {
     let manner = plan.theme.map_or(manner, |theme| manner.for_theme(theme));
     let clients = Clients::start(&world, plan.seed, manner);
     let applier = Applier::new(&world, plan.faults.clone(), mix(plan.seed));
-    let mut run = Run {
+    let mut run = SimulationRun {
         world,
         clients,
         applier,
-        stress: Stress::new(plan.seed, plan.until_ms),
+        stress: StressScheduler::new(plan.seed, plan.until_ms),
         observer: Observer::new(plan.is_set),
         last_size: *rng.pick(&[1, 3, 5]),
         failures: Vec::new(),
@@ -259,7 +259,7 @@ fn simulate(plan: &Plan, trace: Trace) -> Report {
     run.report()
 }
 
-impl Run {
+impl SimulationRun {
     /// Advances the simulation by one step.
     fn step(&mut self) {
         watchdog::note_time(self.world.now_ms());
@@ -308,7 +308,7 @@ impl Run {
     }
 
     /// Steps until a condition holds; returns false after the time limit.
-    fn until_holds(&mut self, limit_ms: u64, holds: impl Fn(&Run) -> bool) -> bool {
+    fn until_holds(&mut self, limit_ms: u64, holds: impl Fn(&SimulationRun) -> bool) -> bool {
         let end_ms = self.world.now_ms() + limit_ms;
         while !self.has_failed() {
             if holds(self) {
@@ -407,7 +407,7 @@ impl Run {
 
     /// Waits until a self-managed cluster reaches its target size, and then scales it once more without faults.
     fn become_whole(&mut self) {
-        let is_whole = |run: &Run| {
+        let is_whole = |run: &SimulationRun| {
             let set = run.world.set.as_ref();
             set.is_some_and(|set| set.is_whole(&run.world.hosts))
         };

@@ -6,7 +6,7 @@
 
 use crate::faults::{Fault, LEADER, ScheduledFault};
 use crate::run::{Plan, Report, run};
-use almadia_disk::Loss;
+use almadia_disk::PowerLossMode;
 use almadia_member::Settings;
 
 /// A parsed scenario script.
@@ -262,12 +262,12 @@ fn fault(words: &[&str]) -> Result<Fault, String> {
         },
         ["power-loss", host, "for", ms] => Fault::PowerLoss {
             host: machine(host)?,
-            loss: Loss::DropUnsynced,
+            loss: PowerLossMode::DropUnsynced,
             down_ms: parse(ms)?,
         },
         ["torn-power-loss", host, seed, "for", ms] => Fault::PowerLoss {
             host: machine(host)?,
-            loss: Loss::Seeded(parse(seed)?),
+            loss: PowerLossMode::Seeded(parse(seed)?),
             down_ms: parse(ms)?,
         },
         ["slow-disk", host, sync_ms, "for", ms] => Fault::SlowDisk {

@@ -31,10 +31,10 @@ pub struct SnapshotFile {
     pub bytes: u64,
     /// The SHA-256 in hexadecimal, if the file has one and it was verified.
     pub digest: Option<String>,
-    content: Content,
+    content: SnapshotContent,
 }
 
-enum Content {
+enum SnapshotContent {
     Almadia(Archive<Take<File>>),
     Etcd(EtcdSnapshot<File>, ForeignState),
 }
@@ -118,9 +118,9 @@ impl SnapshotFile {
         file.rewind().map_err(cannot)?;
         let content = if is_etcd {
             let (snapshot, state) = EtcdSnapshot::open(file).map_err(|error| unusable(&error))?;
-            Content::Etcd(snapshot, state)
+            SnapshotContent::Etcd(snapshot, state)
         } else {
-            Content::Almadia(Archive::open(file.take(bytes)).map_err(|error| unusable(&error))?)
+            SnapshotContent::Almadia(Archive::open(file.take(bytes)).map_err(|error| unusable(&error))?)
         };
         // After the content's own errors, which say more.
         let wrong = "SHA-256 does not match: the file was truncated or modified after it was saved; use another copy of \
@@ -138,16 +138,16 @@ impl SnapshotFile {
     /// Returns the status that etcdutl would report, or `None` for a file in Almadia's format.
     pub fn etcd_status(&mut self) -> Result<Option<FileStatus>, ReadError> {
         match &mut self.content {
-            Content::Almadia(_) => Ok(None),
-            Content::Etcd(snapshot, _) => snapshot.file_status().map(Some),
+            SnapshotContent::Almadia(_) => Ok(None),
+            SnapshotContent::Etcd(snapshot, _) => snapshot.file_status().map(Some),
         }
     }
 
     /// Verifies and summarizes the snapshot without writing. Hashes at `hash_revision`, by default the latest.
     pub fn inspect(self, hash_revision: Option<Revision>) -> Result<Summary, StorageError> {
         match self.content {
-            Content::Almadia(archive) => archive.inspect(hash_revision),
-            Content::Etcd(mut snapshot, state) => {
+            SnapshotContent::Almadia(archive) => archive.inspect(hash_revision),
+            SnapshotContent::Etcd(mut snapshot, state) => {
                 let records = snapshot
                     .records()
                     .map_err(|error| StorageError::Transfer(error.to_string()))?;
@@ -159,16 +159,16 @@ impl SnapshotFile {
     /// Returns the format's name, as used by `--format`.
     pub fn format(&self) -> &'static str {
         match self.content {
-            Content::Almadia(_) => "almadia",
-            Content::Etcd(..) => "etcd",
+            SnapshotContent::Almadia(_) => "almadia",
+            SnapshotContent::Etcd(..) => "etcd",
         }
     }
 
     /// Returns the revision of the snapshot.
     pub fn revision(&self) -> Revision {
         match &self.content {
-            Content::Almadia(archive) => archive.revision(),
-            Content::Etcd(_, state) => state.revision,
+            SnapshotContent::Almadia(archive) => archive.revision(),
+            SnapshotContent::Etcd(_, state) => state.revision,
         }
     }
 
@@ -183,8 +183,8 @@ impl SnapshotFile {
         raise_open_files_limit();
         let paging = PagingBudget::eager(BUFFER_BYTES as u64);
         let (total, counts_bytes) = match &self.content {
-            Content::Almadia(_) => (self.bytes, true),
-            Content::Etcd(snapshot, _) => (snapshot.changes(), false),
+            SnapshotContent::Almadia(_) => (self.bytes, true),
+            SnapshotContent::Etcd(snapshot, _) => (snapshot.changes(), false),
         };
         let mut done = 0;
         let mut advance = |step| {
@@ -197,12 +197,12 @@ impl SnapshotFile {
         };
         advance(0);
         match self.content {
-            Content::Almadia(archive) => {
+            SnapshotContent::Almadia(archive) => {
                 archive
                     .paged(paging)
                     .unpack(disk.clone(), options, beginning, advance)
             }
-            Content::Etcd(mut snapshot, state) => {
+            SnapshotContent::Etcd(mut snapshot, state) => {
                 let quotas = snapshot.quotas().to_vec();
                 let records = snapshot
                     .records()

@@ -79,7 +79,7 @@ fn unpacked_within(mut file: File, scratch: &[&Path], bytes_max: u64) -> Result<
         return check_is_snapshot(&beginning).map(|()| file);
     };
     let unpack = || {
-        let mut copy = Scratch::create(scratch, bytes_max)?;
+        let mut copy = ScratchFile::create(scratch, bytes_max)?;
         match packing {
             ContainerFormat::Gzip => copy.fill(flate2::read::MultiGzDecoder::new(file)),
             ContainerFormat::Zip => unzip(file, &mut copy),
@@ -124,14 +124,14 @@ fn check_is_snapshot(beginning: &[u8]) -> Result<(), String> {
 }
 
 /// The file that receives the unpacked snapshot.
-struct Scratch {
+struct ScratchFile {
     file: File,
     bytes_max: u64,
     /// The error message for a snapshot that exceeds the size limit.
     too_large: String,
 }
 
-impl Scratch {
+impl ScratchFile {
     fn create(directories: &[&Path], bytes_max: u64) -> io::Result<Self> {
         let create = |directory| Some((directory, tempfile::tempfile_in(directory).ok()?));
         let (directory, file) = directories.iter().find_map(create).ok_or_else(|| {
@@ -181,7 +181,7 @@ impl Scratch {
 }
 
 /// Extracts the only snapshot in a zip archive, ignoring other files such as RKE cluster state or macOS attributes.
-fn unzip(file: File, copy: &mut Scratch) -> io::Result<()> {
+fn unzip(file: File, copy: &mut ScratchFile) -> io::Result<()> {
     let mut buffer = vec![0; rawzip::RECOMMENDED_BUFFER_SIZE];
     let archive = ZipArchive::from_file(file, &mut buffer).map_err(io::Error::other)?;
     let open = |place: ZipArchiveEntryWayfinder, method| -> io::Result<Box<dyn Read + '_>> {

@@ -18,12 +18,12 @@ use almadia_store::disk::{DiskStore, Options};
 use almadia_test_support::TestRng;
 use bytes::Bytes;
 
-type Failure = Box<dyn std::error::Error>;
+type BoxError = Box<dyn std::error::Error>;
 
 /// Number of puts per log entry.
 const TOGETHER: u64 = 100;
 
-fn main() -> Result<(), Failure> {
+fn main() -> Result<(), BoxError> {
     let mut arguments = std::env::args().skip(1);
     let temporary = tempfile::tempdir()?;
     let root = arguments

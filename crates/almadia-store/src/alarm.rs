@@ -2,7 +2,7 @@
 //!
 //! [`crate::apply`] decides what an alarm forbids.
 
-use crate::table::{Table, TableError};
+use crate::table::{MetadataTable, TableError};
 use almadia_command::{AlarmChange, AlarmKind, MemberId};
 use bytes::Bytes;
 use prost::Message;
@@ -71,7 +71,7 @@ struct WireAlarm {
     member: u64,
 }
 
-impl Table for AlarmTable {
+impl MetadataTable for AlarmTable {
     const SECTION: &'static str = "alarms";
 
     fn encode(&self) -> Bytes {

@@ -3,17 +3,17 @@
 //! The outcome depends only on the state and the command. No command can cause a panic.
 
 use crate::auth;
-use crate::bounds::Bounds;
-use crate::hash::{Sealed, SealedTables};
+use crate::bounds::KeyBounds;
+use crate::hash::{CapturedTables, CompactionHashState};
 use crate::import;
 use crate::index::UsageChange;
-use crate::journal::Content;
+use crate::journal::EventContent;
 use crate::lease;
 use crate::outcome::{CommandResponse, RangeResult, Refusal};
 use crate::quota;
 use crate::read;
 use crate::record::{Position, Record, RecordParts};
-use crate::txn::{self, Executor};
+use crate::txn::{self, TxnExecutor};
 use crate::view::View;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{
@@ -55,7 +55,7 @@ pub(crate) fn apply_command(
     import::check(state, kind)?;
     let before = state.revision;
     let answer = execute(state, term, kind, provenance, heard)?;
-    if let Some(content) = Content::of(kind) {
+    if let Some(content) = EventContent::of(kind) {
         state.record_event(content, provenance, state.revision != before);
     }
     Ok(answer)
@@ -124,7 +124,7 @@ fn apply_put(state: &mut View, put: &Put, provenance: &[u8]) -> Result<CommandRe
     txn::check_key(&put.key)?;
     txn::check_lease(state, put)?;
     txn::check_kept(state, put)?;
-    let mut writer = Writer::new(state, provenance);
+    let mut writer = RevisionWriter::new(state, provenance);
     let answer = writer.put(put)?;
     writer.finish();
     Ok(answer)
@@ -136,7 +136,7 @@ fn apply_delete(
     provenance: &[u8],
 ) -> Result<CommandResponse, Refusal> {
     txn::check_key(&delete.key)?;
-    let mut writer = Writer::new(state, provenance);
+    let mut writer = RevisionWriter::new(state, provenance);
     let answer = writer.delete(delete)?;
     writer.finish();
     Ok(answer)
@@ -168,7 +168,7 @@ fn apply_txn(
         OperationKind::DeleteRange(_) | OperationKind::Txn(_) => false,
     });
     let before = (may_fail || may_load).then(|| state.clone());
-    let mut writer = Writer::new(state, provenance);
+    let mut writer = RevisionWriter::new(state, provenance);
     writer.heard = heard;
     let done = txn::execute(txn, &path, &mut writer);
     writer.finish();
@@ -191,13 +191,13 @@ fn apply_compact(state: &mut View, revision: Revision) -> Result<CommandResponse
 }
 
 /// Captures the current state in constant time, for comparison between members.
-fn seal(state: &View, compacted_before: Revision) -> Sealed {
-    Sealed {
+fn seal(state: &View, compacted_before: Revision) -> CompactionHashState {
+    CompactionHashState {
         index: state.applied.0,
         revision: state.revision,
         compacted_before,
         history: state.hash,
-        tables: SealedTables {
+        tables: CapturedTables {
             leases: state.leases.clone(),
             auth: state.auth.clone(),
             alarms: state.alarms.clone(),
@@ -210,7 +210,7 @@ fn seal(state: &View, compacted_before: Revision) -> Sealed {
 }
 
 /// Writes the changes of one command, if any, as a single revision.
-struct Writer<'a> {
+struct RevisionWriter<'a> {
     state: &'a mut View,
     main: Revision,
     /// Number of changes so far, which is also the next sub-revision.
@@ -219,7 +219,7 @@ struct Writer<'a> {
     heard: ResponseMode,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> RevisionWriter<'a> {
     fn new(state: &'a mut View, provenance: &'a [u8]) -> Self {
         let main = Revision(state.revision.0 + 1);
         Self {
@@ -271,7 +271,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Deletes the keys within `bounds`, and passes their last versions to `see`.
-    fn delete_range(&mut self, bounds: Bounds<'_>, mut see: impl FnMut(&Record)) {
+    fn delete_range(&mut self, bounds: KeyBounds<'_>, mut see: impl FnMut(&Record)) {
         // Taken out, so that the rest of the state can change during the walk.
         let mut index = std::mem::take(&mut self.state.index);
         index.delete_span(index.span(bounds), |previous| {
@@ -295,12 +295,12 @@ impl<'a> Writer<'a> {
 
 /// Deletes these keys, which must all exist, in one revision.
 pub(crate) fn delete_keys(state: &mut View, keys: impl Iterator<Item = Vec<u8>>, provenance: &[u8]) {
-    let mut writer = Writer::new(state, provenance);
+    let mut writer = RevisionWriter::new(state, provenance);
     keys.for_each(|key| writer.bury(&key));
     writer.finish();
 }
 
-impl Executor for Writer<'_> {
+impl TxnExecutor for RevisionWriter<'_> {
     fn revision(&self) -> Revision {
         if self.changes > 0 {
             self.main
@@ -337,7 +337,7 @@ impl Executor for Writer<'_> {
         let (mut prev, changes_before) = (Vec::new(), self.changes);
         let mut keep = |record: &Record| prev.extend(delete.prev_kv.then(|| record.clone()));
         if !delete.range_end.is_empty() {
-            self.delete_range(Bounds::new(&delete.key, &delete.range_end), keep);
+            self.delete_range(KeyBounds::new(&delete.key, &delete.range_end), keep);
         } else if let Some(record) = self.state.newest(&delete.key) {
             keep(&record);
             self.bury(&delete.key);

@@ -3,8 +3,8 @@
 //! The changes of a few keys are found through the index, so their cost does not depend on the length of the history.
 //! Otherwise the history is scanned. A caller holds a view only while reading one page.
 
-use crate::bounds::{Bounds, End};
-use crate::index::{EntryRef, Span};
+use crate::bounds::{KeyBounds, UpperBound};
+use crate::index::{EntryRef, IndexSpan};
 use crate::outcome::Refusal;
 use crate::provenance::Provenance;
 use crate::record::{Position, Record, end_of};
@@ -62,13 +62,13 @@ impl ChangeQuery {
         }
     }
 
-    fn bounds(&self) -> Bounds<'_> {
+    fn bounds(&self) -> KeyBounds<'_> {
         match (&self.key[..], &self.range_end[..]) {
-            ([], []) => Bounds {
+            ([], []) => KeyBounds {
                 start: &[],
-                end: End::Open,
+                end: UpperBound::Open,
             },
-            (key, range_end) => Bounds::new(key, range_end),
+            (key, range_end) => KeyBounds::new(key, range_end),
         }
     }
 }
@@ -130,7 +130,7 @@ impl View {
         })
     }
 
-    fn is_index_cheaper(&self, span: Span, first: Revision, last: Revision) -> bool {
+    fn is_index_cheaper(&self, span: IndexSpan, first: Revision, last: Revision) -> bool {
         let (keys, revisions) = (span.inside.entries, last.0.abs_diff(first.0));
         // The index lacks the tombstones of the compacted revision.
         first > self.compacted
@@ -186,7 +186,12 @@ impl PageBuilder<'_> {
     }
 
     /// Fills the page from the index; returns where the next page begins.
-    fn look_up(&mut self, span: Span, mut last: Revision, is_wanted: impl Fn(&[u8]) -> bool) -> Position {
+    fn look_up(
+        &mut self,
+        span: IndexSpan,
+        mut last: Revision,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Position {
         let (view, from) = (self.view, self.query.from);
         let entries = view.index.forward(span);
         let entries: Vec<EntryRef<'_>> = entries.filter(|entry| is_wanted(&entry.key())).collect();

@@ -4,11 +4,11 @@
 //! of a member of an earlier release.
 
 use crate::auth::RequiredPermission;
-use crate::journal::Content;
+use crate::journal::EventContent;
 use crate::outcome::{CommandResponse, Refusal};
 use crate::provenance;
 use crate::quota;
-use crate::table::{Table, TableError};
+use crate::table::{MetadataTable, TableError};
 use crate::view::View;
 use almadia_command::planted::Mutant;
 use almadia_command::{Actor, AlarmKind, Cause, ClusterVersion, Control, ControlKind, Revision};
@@ -30,7 +30,7 @@ pub(crate) struct ClusterTable {
     #[prost(uint64, tag = "4")]
     start_ms: u64,
     #[prost(message, optional, tag = "5")]
-    announcement: Option<Announcement>,
+    announcement: Option<PendingMembershipProvenance>,
     /// The first log time, which permanently identifies this history.
     #[prost(uint64, tag = "6")]
     lineage: u64,
@@ -38,7 +38,7 @@ pub(crate) struct ClusterTable {
 
 /// The provenance to attach to the next membership entry of the same term.
 #[derive(Clone, PartialEq, Eq, Message)]
-struct Announcement {
+struct PendingMembershipProvenance {
     #[prost(uint64, tag = "1")]
     term: u64,
     #[prost(bytes = "bytes", tag = "2")]
@@ -93,7 +93,7 @@ impl ClusterTable {
     }
 }
 
-impl Table for ClusterTable {
+impl MetadataTable for ClusterTable {
     const SECTION: &'static str = "cluster";
 
     fn encode(&self) -> Bytes {
@@ -166,7 +166,7 @@ pub(crate) fn apply(
             let version = state.cluster_version();
             execute(state, control, provenance)?;
             if is_quota || state.cluster_version() != version {
-                state.record_event(Content::Control(control.clone()), provenance, false);
+                state.record_event(EventContent::Control(control.clone()), provenance, false);
             }
         }
     }
@@ -185,7 +185,7 @@ pub(crate) fn execute(state: &mut View, control: &Control, provenance: &[u8]) ->
         Some(ControlKind::DeleteQuota(prefix)) => quota::delete(state, prefix),
         Some(ControlKind::AdvanceTime(())) => Ok(()),
         Some(ControlKind::AnnounceMembership(_)) => {
-            state.cluster.announcement = Some(Announcement {
+            state.cluster.announcement = Some(PendingMembershipProvenance {
                 term: state.applied.1.0,
                 provenance: Bytes::copy_from_slice(provenance),
             });

@@ -3,7 +3,7 @@
 //! The `Compact` command advances the compacted revision immediately. Reads depend only on that revision, never on the
 //! progress of the slices. A record is removed from the revision log first, then swept from the index.
 
-use crate::index::{SweepFlags, Trim};
+use crate::index::{SweepFlags, SweepOptions};
 use crate::view::View;
 use almadia_command::Revision;
 use almadia_command::planted::{Bug, planted};
@@ -33,12 +33,12 @@ const BYTES_PER_SPARED_REVISION: u64 = 1024;
 
 /// The sweeps in progress. They are invisible to readers, and restart when the state is replaced.
 #[derive(Debug, Default)]
-pub(crate) struct Compaction {
-    history: Option<Sweep>,
+pub(crate) struct CompactionState {
+    history: Option<SweepProgress>,
     /// The value sweep. It pauses while the store is within budget, so keys are evicted round-robin.
-    values: Option<Sweep>,
+    values: Option<SweepProgress>,
     /// The sweep that evicts all values regardless of the budget.
-    all_values: Option<Sweep>,
+    all_values: Option<SweepProgress>,
 }
 
 /// The starting revision of the last completed sweep of each kind.
@@ -50,13 +50,13 @@ pub(crate) struct SweptRevisions {
 }
 
 #[derive(Debug)]
-struct Sweep {
-    began: Trim,
+struct SweepProgress {
+    began: SweepOptions,
     /// The key at which the sweep resumes.
     from: Vec<u8>,
 }
 
-impl Compaction {
+impl CompactionState {
     /// Performs roughly the cleanup that `revisions_max` puts require. Returns true if more work remains.
     pub(crate) fn slice(&mut self, state: &mut View, revisions_max: usize) -> bool {
         self.work(state, revisions_max, EFFORT_PER_REVISION);
@@ -132,7 +132,11 @@ pub(crate) fn evict_all_values_at_once(state: &mut View) {
     evict_regardless_of_budget(&mut None, state, u64::MAX);
 }
 
-fn evict_regardless_of_budget(sweep: &mut Option<Sweep>, state: &mut View, effort: u64) -> Option<Trim> {
+fn evict_regardless_of_budget(
+    sweep: &mut Option<SweepProgress>,
+    state: &mut View,
+    effort: u64,
+) -> Option<SweepOptions> {
     if let Some(paged) = &mut state.paged {
         paged.evicts_values = true;
         paged.pager.clear_cache();
@@ -150,25 +154,25 @@ fn value_horizon(state: &View) -> Revision {
 
 /// Advances a sweep by one step. Returns its initial parameters once it completes.
 fn advance(
-    sweep: &mut Option<Sweep>,
+    sweep: &mut Option<SweepProgress>,
     state: &mut View,
     visits: SweepFlags,
     horizon: Revision,
     effort: u64,
-) -> Option<Trim> {
+) -> Option<SweepOptions> {
     let evictable = state.paged.as_ref().map_or(Revision(0), |_| horizon);
-    let now = Trim {
+    let now = SweepOptions {
         visits,
         compacted: state.compacted,
         evictable,
     };
-    let Sweep { began, from } = sweep.take().unwrap_or(Sweep {
+    let SweepProgress { began, from } = sweep.take().unwrap_or(SweepProgress {
         began: now,
         from: Vec::new(),
     });
     let (freed, next) = state.index.sweep(
         &from,
-        Trim {
+        SweepOptions {
             visits: began.visits,
             evictable: evictable.max(began.evictable),
             ..now
@@ -179,7 +183,7 @@ fn advance(
     state.sizes.bytes -= freed.bytes;
     state.dropped_bytes += freed.bytes;
     state.last_dropped = state.last_dropped.max(freed.last);
-    *sweep = next.map(|from| Sweep { began, from });
+    *sweep = next.map(|from| SweepProgress { began, from });
     sweep.is_none().then_some(began)
 }
 

@@ -1,7 +1,7 @@
 //! Stores the target version of a pending downgrade, for display only.
 
 use crate::outcome::{CommandResponse, Refusal};
-use crate::table::{Table, TableError};
+use crate::table::{MetadataTable, TableError};
 use almadia_command::DowngradeChange;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl Downgrade {
     }
 }
 
-impl Table for Downgrade {
+impl MetadataTable for Downgrade {
     const SECTION: &'static str = "downgrade";
 
     fn encode(&self) -> Bytes {

@@ -4,7 +4,7 @@
 //! compaction, which members run at different times. It detects divergence, but not malicious changes.
 
 use crate::record::Record;
-use crate::table::{Table, TableError};
+use crate::table::{MetadataTable, TableError};
 use almadia_command::{LogIndex, Revision};
 use bytes::Bytes;
 
@@ -53,7 +53,7 @@ const fn scatter(number: u64) -> u64 {
     mixed ^ mixed >> 31
 }
 
-impl Table for HistoryHash {
+impl MetadataTable for HistoryHash {
     const SECTION: &'static str = "hash";
 
     fn encode(&self) -> Bytes {
@@ -73,7 +73,7 @@ impl Table for HistoryHash {
 /// The state captured at a compaction entry, for hashing later. Every member captures it at the same log index, so
 /// consistent members compute the same hash.
 #[derive(Clone, Debug)]
-pub struct Sealed {
+pub struct CompactionHashState {
     /// The log index of the compaction.
     pub index: LogIndex,
     /// The store's revision at that index.
@@ -81,12 +81,12 @@ pub struct Sealed {
     /// The previous compacted revision, or 0 if there is none.
     pub compacted_before: Revision,
     pub(crate) history: HistoryHash,
-    pub(crate) tables: SealedTables,
+    pub(crate) tables: CapturedTables,
 }
 
 /// The metadata tables at that entry. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct SealedTables {
+pub(crate) struct CapturedTables {
     pub(crate) leases: crate::lease::LeaseTable,
     pub(crate) auth: crate::auth::AuthTable,
     pub(crate) alarms: crate::alarm::AlarmTable,
@@ -96,7 +96,7 @@ pub(crate) struct SealedTables {
     pub(crate) quotas: crate::quota::QuotaTable,
 }
 
-impl Sealed {
+impl CompactionHashState {
     /// Hashes the whole state. This encodes the metadata tables and takes time proportional to their size, so do not
     /// call it on the apply thread.
     pub fn hash(&self) -> u64 {

@@ -1,11 +1,11 @@
 //! Imports another cluster's revisions, rejecting other writes until the import completes.
 
 use crate::auth::AuthTable;
-use crate::journal::Content;
+use crate::journal::EventContent;
 use crate::outcome::{CommandResponse, ImportRefusal, Refusal};
 use crate::record::{Record, end_of};
 use crate::restore::follows;
-use crate::table::{Table, TableError};
+use crate::table::{MetadataTable, TableError};
 use crate::view::View;
 use almadia_command::{AuthChangeKind, Import, ImportBatch, Kind, Revision};
 use bytes::Bytes;
@@ -34,7 +34,7 @@ pub(crate) struct ImportTable {
     is_finished: bool,
 }
 
-impl Table for ImportTable {
+impl MetadataTable for ImportTable {
     const SECTION: &'static str = "import";
 
     fn encode(&self) -> Bytes {
@@ -86,7 +86,7 @@ pub(crate) fn apply(
         _ => return Err(ImportRefusal::Superseded.into()),
     }
     if state.is_importing() != was_importing {
-        state.record_event(Content::Import(was_importing), provenance, false);
+        state.record_event(EventContent::Import(was_importing), provenance, false);
     }
     Ok(CommandResponse::Import {
         is_finished: state.import.is_finished,

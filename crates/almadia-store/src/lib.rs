@@ -44,7 +44,7 @@ pub use apply::stores;
 pub use auth::{AuthTable, RequiredPermission, Role, User};
 pub use changes::{Change, ChangePage, ChangeQuery};
 pub use downgrade::Downgrade;
-pub use hash::{HistoryHash, Sealed};
+pub use hash::{CompactionHashState, HistoryHash};
 pub use journal::{EventKind, Journal, JournalEvent};
 pub use lease::{HeldKey, Lease, LeaseChange, LeaseTable};
 pub use outcome::{
@@ -55,7 +55,7 @@ pub use provenance::Provenance;
 pub use quota::{QuotaExceeded, QuotaStatus, QuotaTable};
 pub use record::{KEY_BYTES_MAX, Position, Record, RecordError, RecordParts};
 pub use restore::{RestoreError, RestoredState};
-pub use store::{Store, Unreadable, Views};
+pub use store::{Store, UnreadableValueError, ViewHandle};
 pub use table::TableError;
 pub use txn::{NESTING_MAX, is_read_only};
 pub use usage::{SpaceConsumers, Usage, UsageQuery, UsageReport};
@@ -68,3 +68,6 @@ pub use self::{
     BlockingRunner as Blocking, CommandResponse as Answer, OpResult as OpAnswer, PagingBudget as Paging,
     RangeResult as RangeAnswer, RequiredPermission as Need, TxnResult as TxnAnswer,
 };
+
+#[doc(hidden)]
+pub use self::{CompactionHashState as Sealed, UnreadableValueError as Unreadable, ViewHandle as Views};

@@ -3,8 +3,8 @@
 //! Only the keys that the response needs are visited. The count comes from the index. For an old revision, it is
 //! computed from the range or from the later changes, whichever is cheaper.
 
-use crate::bounds::{Bounds, End};
-use crate::index::{EntryRef, Span, Version};
+use crate::bounds::{KeyBounds, UpperBound};
+use crate::index::{EntryRef, IndexSpan, Version};
 use crate::outcome::{RangeResult, Refusal};
 use crate::record::Record;
 use crate::view::View;
@@ -61,8 +61,8 @@ pub(crate) fn in_transaction(view: &View, revision: i64) -> Result<ReadRevision,
 
 /// Executes a validated range. The response may contain stubs. Only sorting by value loads records and can fail.
 pub(crate) fn range(view: &View, range: &Range, at: ReadRevision) -> Result<RangeResult, Refusal> {
-    let bounds = Bounds::new(&range.key, &range.range_end);
-    if bounds.end == End::Only {
+    let bounds = KeyBounds::new(&range.key, &range.range_end);
+    if bounds.end == UpperBound::Only {
         return Ok(one(view, range, at));
     }
     let span = view.index.span(bounds);
@@ -78,8 +78,8 @@ pub(crate) fn range(view: &View, range: &Range, at: ReadRevision) -> Result<Rang
 
 /// Executes a validated range without counting the keys.
 pub(crate) fn range_uncounted(view: &View, range: &Range, at: ReadRevision) -> Result<RangeResult, Refusal> {
-    let bounds = Bounds::new(&range.key, &range.range_end);
-    if bounds.end == End::Only {
+    let bounds = KeyBounds::new(&range.key, &range.range_end);
+    if bounds.end == UpperBound::Only {
         return Ok(one(view, range, at));
     }
     let (records, more) = select(view, range, view.index.span(bounds), at)?;
@@ -104,13 +104,13 @@ pub(crate) fn evicted_bytes(view: &View, range: &Range, bytes_max: u64) -> Resul
             .map_or(0, |seen| seen.encoded_len()));
     }
     let (span, limit) = (
-        view.index.span(Bounds::new(&range.key, &range.range_end)),
+        view.index.span(KeyBounds::new(&range.key, &range.range_end)),
         limit_of(range),
     );
     let (entries, considered): (&mut dyn Iterator<Item = EntryRef<'_>>, _) = match order(range) {
-        Order::Key => (&mut view.index.forward(span), limit),
-        Order::KeyDescending => (&mut view.index.backward(span), limit),
-        Order::By { .. } => (&mut view.index.forward(span), usize::MAX),
+        RangeOrder::Key => (&mut view.index.forward(span), limit),
+        RangeOrder::KeyDescending => (&mut view.index.backward(span), limit),
+        RangeOrder::By { .. } => (&mut view.index.forward(span), usize::MAX),
     };
     let loaded_max = match range.keys_only {
         _ if is_by_value(range) => u64::MAX,
@@ -168,22 +168,22 @@ fn one(view: &View, range: &Range, at: ReadRevision) -> RangeResult {
 fn select<'a>(
     view: &'a View,
     range: &Range,
-    span: Span,
+    span: IndexSpan,
     at: ReadRevision,
 ) -> Result<(Vec<Record>, bool), Refusal> {
     let limit = limit_of(range);
     let see = |entry: EntryRef<'a>| entry.at(at).filter(|record| passes(range, record));
     let answered = |record| answered(range, record);
     match order(range) {
-        Order::Key => {
+        RangeOrder::Key => {
             let walk = view.index.forward_looking(span, at.is_some());
             Ok(take(walk.filter_map(see).map(answered), limit))
         }
-        Order::KeyDescending => Ok(take(
+        RangeOrder::KeyDescending => Ok(take(
             view.index.backward(span).filter_map(see).map(answered),
             limit,
         )),
-        Order::By {
+        RangeOrder::By {
             compare,
             within_limit,
         } => {
@@ -236,7 +236,7 @@ fn passes(range: &Range, record: &Record) -> bool {
         ))
 }
 
-enum Order {
+enum RangeOrder {
     Key,
     KeyDescending,
     By {
@@ -248,15 +248,15 @@ enum Order {
     },
 }
 
-fn order(range: &Range) -> Order {
+fn order(range: &Range) -> RangeOrder {
     let target = SortTarget::try_from(range.sort_target).expect("the sort target has been checked");
     let order = SortOrder::try_from(range.sort_order);
     let descending = order == Ok(SortOrder::Descend);
     let compare = match target {
-        SortTarget::Key if descending => return Order::KeyDescending,
-        SortTarget::Key => return Order::Key,
+        SortTarget::Key if descending => return RangeOrder::KeyDescending,
+        SortTarget::Key => return RangeOrder::Key,
         // An unknown sort order changes nothing.
-        _ if order.is_err() => return Order::Key,
+        _ if order.is_err() => return RangeOrder::Key,
         SortTarget::Version if descending => |a: &Record, b: &Record| sorted(b.version(), a.version(), a, b),
         SortTarget::Version => |a: &Record, b: &Record| sorted(a.version(), b.version(), a, b),
         SortTarget::Create if descending => {
@@ -270,7 +270,7 @@ fn order(range: &Range) -> Order {
         SortTarget::Value if descending => |a: &Record, b: &Record| sorted(b.value(), a.value(), a, b),
         SortTarget::Value => |a: &Record, b: &Record| sorted(a.value(), b.value(), a, b),
     };
-    Order::By {
+    RangeOrder::By {
         compare,
         within_limit: order == Ok(SortOrder::None) && !filters(range),
     }
@@ -292,7 +292,7 @@ fn filters(range: &Range) -> bool {
 /// At an old revision it either visits the range, or starts from the current count and visits each change since then that created or
 /// deleted a key in the range, whichever is less. So reading a long list in pages, at a recent revision, does not visit the whole list for
 /// each page.
-fn count(view: &View, bounds: Bounds<'_>, span: Span, at: ReadRevision) -> u64 {
+fn count(view: &View, bounds: KeyBounds<'_>, span: IndexSpan, at: ReadRevision) -> u64 {
     let now = span.inside;
     let Some(revision) = at else { return now.live };
     let recent = view.revlog.end()
@@ -316,7 +316,7 @@ fn count(view: &View, bounds: Bounds<'_>, span: Span, at: ReadRevision) -> u64 {
 }
 
 /// Returns the net change in the number of keys within `bounds` since `revision`.
-fn growth(view: &View, bounds: Bounds<'_>, revision: Revision) -> Result<i64, Refusal> {
+fn growth(view: &View, bounds: KeyBounds<'_>, revision: Revision) -> Result<i64, Refusal> {
     let change = |record: Cow<'_, Record>| match record.is_tombstone() {
         _ if !bounds.contains(record.key()) => 0,
         true => -1,

@@ -99,7 +99,7 @@ pub enum RecordError {
 }
 
 /// The field offsets and numeric fields of an encoded record.
-struct Fields {
+struct RecordLayout {
     key: Range<usize>,
     create_revision: i64,
     mod_revision: i64,
@@ -195,7 +195,7 @@ impl Record {
 
     /// Rebuilds a record from its [`Record::sub`] and [`Record::encoded`]. Returns `None` if the bytes are malformed.
     pub fn decode(sub: u32, encoded: &[u8]) -> Option<Self> {
-        let Fields {
+        let RecordLayout {
             mod_revision,
             create_revision,
             version,
@@ -318,7 +318,7 @@ impl Record {
         (self.header().key_len_and_flags >> FLAG_BITS) as usize
     }
 
-    fn fields(&self) -> Fields {
+    fn fields(&self) -> RecordLayout {
         let key_len = self.key_len();
         let key_start = 1 + encoded_len_varint(key_len as u64);
         parse_after_key(self.encoded(), key_start..key_start + key_len)
@@ -514,12 +514,12 @@ fn with_encoded(parts: &RecordParts<'_>, finish: impl FnOnce(&mut Vec<u8>) -> Re
 }
 
 /// Reads fields in the order in which [`encode`] writes them.
-struct Reader<'a> {
+struct RecordFieldReader<'a> {
     all: &'a [u8],
     rest: &'a [u8],
 }
 
-impl Reader<'_> {
+impl RecordFieldReader<'_> {
     fn tag(&mut self, tag: u8) -> bool {
         let matches = self.rest.first() == Some(&tag);
         if matches {
@@ -549,8 +549,8 @@ impl Reader<'_> {
     }
 }
 
-fn parse(encoded: &[u8]) -> Option<Fields> {
-    let key = Reader {
+fn parse(encoded: &[u8]) -> Option<RecordLayout> {
+    let key = RecordFieldReader {
         all: encoded,
         rest: encoded,
     }
@@ -558,8 +558,8 @@ fn parse(encoded: &[u8]) -> Option<Fields> {
     parse_after_key(encoded, key)
 }
 
-fn parse_after_key(encoded: &[u8], key: Range<usize>) -> Option<Fields> {
-    let mut reader = Reader {
+fn parse_after_key(encoded: &[u8], key: Range<usize>) -> Option<RecordLayout> {
+    let mut reader = RecordFieldReader {
         all: encoded,
         rest: encoded.get(key.end..)?,
     };
@@ -568,7 +568,7 @@ fn parse_after_key(encoded: &[u8], key: Range<usize>) -> Option<Fields> {
     let version = reader.number(VERSION)?;
     let value = reader.bytes(VALUE)?;
     let lease = reader.number(LEASE)?;
-    let fields = Fields {
+    let fields = RecordLayout {
         key,
         create_revision,
         mod_revision,

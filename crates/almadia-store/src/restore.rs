@@ -1,10 +1,10 @@
 //! Builds a store from the contents of a checkpoint or a snapshot.
 
-use crate::compaction::{self, Compaction};
+use crate::compaction::{self, CompactionState};
 use crate::index::SweepFlags;
 use crate::paging::{EvictedRecords, Pager};
 use crate::record::{Position, Record};
-use crate::table::{self, Table, TableError};
+use crate::table::{self, MetadataTable, TableError};
 use crate::view::View;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{LogIndex, Revision, Term};
@@ -59,17 +59,17 @@ pub enum RestoreError {
 /// Builds the state that `restored` describes.
 pub(crate) fn restore(restored: RestoredState) -> Result<View, RestoreError> {
     let mut restorer = Restorer::new(&restored)?;
-    restorer.add(Run::new(restored.records))?;
+    restorer.add(RecordBatch::new(restored.records))?;
     Ok(restorer.finish())
 }
 
 /// A batch of consecutive records. They are inserted in key order for CPU cache locality.
-pub(crate) struct Run {
+pub(crate) struct RecordBatch {
     records: Vec<Record>,
     by_key: Vec<usize>,
 }
 
-impl Run {
+impl RecordBatch {
     pub(crate) fn new(records: Vec<Record>) -> Self {
         let mut keys: Vec<(&[u8], usize)> = records.iter().map(Record::key).zip(0..).collect();
         keys.sort_unstable();
@@ -81,7 +81,7 @@ impl Run {
 /// Rebuilds a state in batches. It compacts and evicts after each, so it needs no more memory than the final state.
 pub(crate) struct Restorer {
     state: View,
-    compaction: Compaction,
+    compaction: CompactionState,
     last: Option<Position>,
 }
 
@@ -121,7 +121,7 @@ impl Restorer {
         state.swept.compacted = compacted;
         Ok(Self {
             state,
-            compaction: Compaction::default(),
+            compaction: CompactionState::default(),
             last: None,
         })
     }
@@ -142,7 +142,7 @@ impl Restorer {
         });
     }
 
-    pub(crate) fn add(&mut self, run: Run) -> Result<(), RestoreError> {
+    pub(crate) fn add(&mut self, run: RecordBatch) -> Result<(), RestoreError> {
         let state = &mut self.state;
         let Some(first) = run.records.first().map(Record::mod_revision) else {
             return Ok(());
@@ -194,7 +194,10 @@ impl Restorer {
     }
 }
 
-fn load_unless<T: Table + Default>(bug: Bug, sections: &BTreeMap<String, Bytes>) -> Result<T, TableError> {
+fn load_unless<T: MetadataTable + Default>(
+    bug: Bug,
+    sections: &BTreeMap<String, Bytes>,
+) -> Result<T, TableError> {
     if planted(bug) {
         Ok(T::default())
     } else {

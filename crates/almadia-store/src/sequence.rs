@@ -11,7 +11,7 @@ const FAN_OUT: usize = 1 << BITS;
 
 /// Records at positions `start..end`. Positions are stable even when earlier records are dropped.
 #[derive(Clone, Default)]
-pub(crate) struct Sequence {
+pub(crate) struct RecordSequence {
     root: Option<Node>,
     /// The right shift that maps a position to a child index in the root.
     shift: u32,
@@ -39,7 +39,7 @@ fn slot(position: u64, shift: u32) -> usize {
     (position >> shift) as usize % FAN_OUT
 }
 
-impl Sequence {
+impl RecordSequence {
     /// The position of the first record, or `end` when there is none.
     pub(crate) fn start(&self) -> u64 {
         self.start
@@ -170,7 +170,7 @@ fn take(node: &mut Node, position: u64, shift: u32) -> Record {
 /// Iterates over records in order, chunk by chunk.
 #[derive(Clone)]
 pub(crate) struct Iter<'a> {
-    sequence: &'a Sequence,
+    sequence: &'a RecordSequence,
     position: u64,
     chunk: Option<&'a [Option<Record>; FAN_OUT]>,
 }
@@ -217,7 +217,7 @@ mod tests {
         })
     }
 
-    fn numbers(sequence: &Sequence) -> Vec<i64> {
+    fn numbers(sequence: &RecordSequence) -> Vec<i64> {
         sequence
             .iter_from(0)
             .map(|record| record.mod_revision().0)
@@ -228,8 +228,8 @@ mod tests {
         /// Random appends and drops match a deque for every read method, and do not affect clones.
         #[test]
         fn sequence_matches_deque(steps in proptest::collection::vec((1usize..2200, 0usize..2200, any::<bool>()), 1..8)) {
-            let (mut sequence, mut model) = (Sequence::default(), VecDeque::new());
-            let mut kept: Vec<(Sequence, Vec<i64>)> = Vec::new();
+            let (mut sequence, mut model) = (RecordSequence::default(), VecDeque::new());
+            let mut kept: Vec<(RecordSequence, Vec<i64>)> = Vec::new();
             let mut next = 1;
             for (pushes, pops, keep) in steps {
                 for _ in 0..pushes {
@@ -261,7 +261,7 @@ mod tests {
     /// A record dropped from the front is freed at once, not with its whole chunk.
     #[test]
     fn pop_front_frees_record() {
-        let mut sequence = Sequence::default();
+        let mut sequence = RecordSequence::default();
         for number in 1..40 {
             sequence.push(record(number));
         }

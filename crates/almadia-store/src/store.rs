@@ -4,14 +4,14 @@
 
 use crate::apply::{self, ResponseMode};
 use crate::cluster;
-use crate::compaction::{self, Compaction};
-use crate::journal::{Content, Membership};
+use crate::compaction::{self, CompactionState};
+use crate::journal::{EventContent, MembershipEvent};
 use crate::outcome::{Outcome, Refusal};
 use crate::paging::Pager;
 use crate::provenance;
 use crate::restore::{self, RestoreError, RestoredState};
 use crate::view::View;
-use crate::watch::{Publisher, WatchHub};
+use crate::watch::{WatchHub, WatchPublisher};
 use almadia_command::{
     AlarmKind, ClusterVersion, Command, Control, Entry, Kind, LeaseId, LogIndex, MemberId, Revision, Term,
 };
@@ -33,9 +33,9 @@ const LARGE_LEASE_KEYS_MIN: u64 = 1024;
 pub struct Store {
     /// The state after all applied entries. Readers see it from the next [`Store::publish`] on.
     state: View,
-    compaction: Compaction,
-    views: Views,
-    publisher: Publisher,
+    compaction: CompactionState,
+    views: ViewHandle,
+    publisher: WatchPublisher,
     /// The stored provenance of the entry that is being applied. The buffer is reused.
     provenance: Vec<u8>,
 }
@@ -51,16 +51,16 @@ struct EntryRef<'a> {
 
 /// Gives access to the latest published view. Cheap to clone; loading never locks.
 #[derive(Clone, Debug)]
-pub struct Views {
+pub struct ViewHandle {
     latest: Arc<ArcSwap<View>>,
 }
 
 /// A command needs an evicted value that cannot be read. It was not applied, and later entries must not be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("failed to read a value from disk that is required to apply a log entry")]
-pub struct Unreadable;
+pub struct UnreadableValueError;
 
-impl Views {
+impl ViewHandle {
     /// The latest published view.
     pub fn load(&self) -> Arc<View> {
         self.latest.load_full()
@@ -87,25 +87,25 @@ impl Store {
     }
 
     pub(crate) fn with_state(mut state: View) -> Self {
-        let views = Views {
+        let views = ViewHandle {
             latest: Arc::new(ArcSwap::from_pointee(state.clone())),
         };
-        let publisher = Publisher::new(views.clone());
+        let publisher = WatchPublisher::new(views.clone());
         state.watched = publisher.held();
         Self {
             state,
-            compaction: Compaction::default(),
+            compaction: CompactionState::default(),
             views,
             publisher,
             provenance: Vec::new(),
         }
     }
 
-    /// Replaces the state with that of a snapshot received by a follower. Existing [`Views`] and watches continue with
-    /// the new state, which the next [`Views::load`] returns.
+    /// Replaces the state with that of a snapshot received by a follower. Existing [`ViewHandle`] and watches continue with
+    /// the new state, which the next [`ViewHandle::load`] returns.
     pub fn replace(&mut self, other: Self) -> Arc<View> {
         self.state = other.state;
-        self.compaction = Compaction::default();
+        self.compaction = CompactionState::default();
         self.state.watched = self.publisher.held();
         self.publish()
     }
@@ -144,14 +144,14 @@ impl Store {
     /// Publishes earlier entries before revoking a very large lease.
     ///
     /// # Errors
-    /// [`Unreadable`]: nothing has changed, and the call may be repeated after a repair.
+    /// [`UnreadableValueError`]: nothing has changed, and the call may be repeated after a repair.
     pub fn try_apply(
         &mut self,
         index: LogIndex,
         term: Term,
         command: &Command,
         is_awaited: bool,
-    ) -> Result<Outcome, Unreadable> {
+    ) -> Result<Outcome, UnreadableValueError> {
         let entry = EntryRef {
             command,
             control: None,
@@ -182,7 +182,7 @@ impl Store {
         term: Term,
         entry: &Entry,
         is_awaited: bool,
-    ) -> Result<Outcome, Unreadable> {
+    ) -> Result<Outcome, UnreadableValueError> {
         let entry = EntryRef {
             command: &entry.command,
             control: entry.control.as_ref().filter(|_| entry.command.kind.is_none()),
@@ -203,7 +203,7 @@ impl Store {
         term: Term,
         entry: EntryRef<'_>,
         is_awaited: bool,
-    ) -> Result<Outcome, Unreadable> {
+    ) -> Result<Outcome, UnreadableValueError> {
         let command = entry.command;
         let heard = if is_awaited {
             ResponseMode::Yes
@@ -247,7 +247,7 @@ impl Store {
         if matches!(result, Err(Refusal::Corrupt)) && !self.state.alarms.is_raised(AlarmKind::Corrupt) {
             self.state.applied = applied;
             compaction::adopt_segments(&mut self.state);
-            return Err(Unreadable);
+            return Err(UnreadableValueError);
         }
         Ok(Outcome { revision, result })
     }
@@ -313,12 +313,12 @@ impl Store {
         self.state.membership = membership;
         let provenance = self.state.cluster.take_announced(term.0);
         for (member, description) in changes {
-            let change = Membership {
+            let change = MembershipEvent {
                 member: member.0,
                 description: description.clone(),
             };
             self.state
-                .record_event(Content::Membership(change), &provenance, false);
+                .record_event(EventContent::Membership(change), &provenance, false);
         }
     }
 
@@ -353,7 +353,7 @@ impl Store {
     }
 
     /// Gives readers access to the published views.
-    pub fn views(&self) -> Views {
+    pub fn views(&self) -> ViewHandle {
         self.views.clone()
     }
 

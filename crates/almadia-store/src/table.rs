@@ -6,7 +6,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// A metadata table that is stored in full in each manifest.
-pub(crate) trait Table: Default {
+pub(crate) trait MetadataTable: Default {
     /// The section's name. Never changed once released.
     const SECTION: &'static str;
 
@@ -35,7 +35,7 @@ impl TableError {
 }
 
 /// Adds a table to a manifest's sections, unless it is empty.
-pub(crate) fn save<T: Table>(table: &T, sections: &mut BTreeMap<String, Bytes>) {
+pub(crate) fn save<T: MetadataTable>(table: &T, sections: &mut BTreeMap<String, Bytes>) {
     let bytes = table.encode();
     if !bytes.is_empty() {
         sections.insert(T::SECTION.to_owned(), bytes);
@@ -43,7 +43,7 @@ pub(crate) fn save<T: Table>(table: &T, sections: &mut BTreeMap<String, Bytes>) 
 }
 
 /// Decodes a table from its section. A missing section yields an empty table.
-pub(crate) fn load<T: Table>(sections: &BTreeMap<String, Bytes>) -> Result<T, TableError> {
+pub(crate) fn load<T: MetadataTable>(sections: &BTreeMap<String, Bytes>) -> Result<T, TableError> {
     match sections.get(T::SECTION) {
         Some(bytes) => T::decode(bytes.clone()),
         None => Ok(T::default()),

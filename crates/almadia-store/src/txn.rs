@@ -1,9 +1,9 @@
 //! Executes transactions: evaluates compares, checks the chosen branches, runs the operations.
 //!
 //! All compares, including those of nested transactions, are evaluated on the state before the transaction. The chosen
-//! branches are validated before the first write. An `Executor` performs the puts and deletes.
+//! branches are validated before the first write. An `TxnExecutor` performs the puts and deletes.
 
-use crate::bounds::Bounds;
+use crate::bounds::KeyBounds;
 use crate::outcome::{CommandResponse, OpResult, RangeResult, Refusal, TxnResult};
 use crate::read;
 use crate::record::{KEY_BYTES_MAX, Record};
@@ -29,7 +29,7 @@ pub fn is_read_only(txn: &Txn) -> bool {
 }
 
 /// Executes individual operations.
-pub(crate) trait Executor {
+pub(crate) trait TxnExecutor {
     /// Returns the revision for the next response header.
     fn revision(&self) -> Revision;
     fn range(&self, range: &Range) -> Result<RangeResult, Refusal>;
@@ -39,13 +39,13 @@ pub(crate) trait Executor {
 
 /// The compare result of each executed transaction, in depth-first order.
 #[derive(Debug, Default)]
-pub(crate) struct Path {
+pub(crate) struct BranchPath {
     taken: Vec<bool>,
 }
 
 /// Chooses every branch, and rejects invalid operations in the chosen ones.
-pub(crate) fn decide(view: &View, txn: &Txn) -> Result<Path, Refusal> {
-    let mut path = Path::default();
+pub(crate) fn decide(view: &View, txn: &Txn) -> Result<BranchPath, Refusal> {
+    let mut path = BranchPath::default();
     choose(view, txn, 0, &mut path)?;
     visit(txn, &path, &mut check_form)?;
     // The order does not decide whether the transaction is rejected, only with which error: that of the first operation, as in etcd.
@@ -57,7 +57,7 @@ pub(crate) fn decide(view: &View, txn: &Txn) -> Result<Path, Refusal> {
     Ok(path)
 }
 
-fn choose(view: &View, txn: &Txn, depth: usize, path: &mut Path) -> Result<(), Refusal> {
+fn choose(view: &View, txn: &Txn, depth: usize, path: &mut BranchPath) -> Result<(), Refusal> {
     if depth > NESTING_MAX {
         return Err(Refusal::NestedTooDeeply);
     }
@@ -84,7 +84,7 @@ fn branch(txn: &Txn, success: bool) -> &[Operation] {
 /// Calls `see` with every operation of the chosen branches, in the order of execution.
 fn visit(
     txn: &Txn,
-    path: &Path,
+    path: &BranchPath,
     see: &mut impl FnMut(&OperationKind) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
     fn walk(
@@ -107,7 +107,7 @@ fn visit(
 }
 
 /// Whether any operation of the chosen branches satisfies `wanted`.
-pub(crate) fn any(txn: &Txn, path: &Path, wanted: impl Fn(&OperationKind) -> bool) -> bool {
+pub(crate) fn any(txn: &Txn, path: &BranchPath, wanted: impl Fn(&OperationKind) -> bool) -> bool {
     let mut found = false;
     let seen = visit(txn, path, &mut |operation| {
         found |= wanted(operation);
@@ -167,14 +167,18 @@ fn check_put_in_txn(view: &View, put: &Put) -> Result<(), Refusal> {
 /// # Errors
 /// Only errors that [`decide`] cannot find: a write on a read-only executor, an unreadable value, or a put that keeps
 /// the value of a key which the transaction itself has deleted. Some operations may already have been executed.
-pub(crate) fn execute(txn: &Txn, path: &Path, executor: &mut impl Executor) -> Result<TxnResult, Refusal> {
+pub(crate) fn execute(
+    txn: &Txn,
+    path: &BranchPath,
+    executor: &mut impl TxnExecutor,
+) -> Result<TxnResult, Refusal> {
     execute_next(txn, &mut path.taken.iter().copied(), executor)
 }
 
 fn execute_next(
     txn: &Txn,
     taken: &mut impl Iterator<Item = bool>,
-    executor: &mut impl Executor,
+    executor: &mut impl TxnExecutor,
 ) -> Result<TxnResult, Refusal> {
     let succeeded = taken
         .next()
@@ -197,14 +201,14 @@ fn execute_next(
 /// Executes a read-only transaction.
 pub(crate) fn read(view: &View, txn: &Txn) -> Result<TxnResult, Refusal> {
     let path = decide(view, txn)?;
-    execute(txn, &path, &mut Reader { view })
+    execute(txn, &path, &mut ReadOnlyExecutor { view })
 }
 
-struct Reader<'a> {
+struct ReadOnlyExecutor<'a> {
     view: &'a View,
 }
 
-impl Executor for Reader<'_> {
+impl TxnExecutor for ReadOnlyExecutor<'_> {
     fn revision(&self) -> Revision {
         self.view.revision
     }
@@ -225,7 +229,7 @@ impl Executor for Reader<'_> {
 
 /// Evaluates a compare, which must hold for every key in its range. An empty range is treated as a missing key.
 fn holds(view: &View, compare: &Compare) -> Result<bool, Refusal> {
-    let bounds = Bounds::new(&compare.key, &compare.range_end);
+    let bounds = KeyBounds::new(&compare.key, &compare.range_end);
     let mut records = view.index.seen(bounds, None).peekable();
     if records.peek().is_none() {
         return Ok(holds_for(compare, None));

@@ -41,12 +41,12 @@ mod tests {
         Command, Compact, DeleteRange, Kind, LogIndex, Operation, OperationKind, Put, Revision, Term, Txn,
     };
 
-    struct Script {
+    struct KeyHistoryFixture {
         store: Store,
         index: u64,
     }
 
-    impl Script {
+    impl KeyHistoryFixture {
         fn new() -> Self {
             Self {
                 store: Store::empty(),
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn history_includes_delete_and_recreate() {
-        let mut script = Script::new();
+        let mut script = KeyHistoryFixture::new();
         script.check(None, &[]);
         script.put("a");
         script.put("b");
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn compaction_keeps_version_visible_at_compacted_revision() {
-        let mut script = Script::new();
+        let mut script = KeyHistoryFixture::new();
         for value in ["a", "b", "c"] {
             script.put(value);
         }
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn history_lists_delete_and_put_in_same_txn() {
-        let mut script = Script::new();
+        let mut script = KeyHistoryFixture::new();
         script.put("a");
         let operations = [OperationKind::DeleteRange(delete()), OperationKind::Put(put("b"))];
         script.apply(Kind::Txn(Txn {
@@ -164,7 +164,7 @@ mod tests {
     /// Long histories use a different representation from short ones.
     #[test]
     fn history_lists_versions_of_frequently_written_key() {
-        let mut script = Script::new();
+        let mut script = KeyHistoryFixture::new();
         for number in 0..300 {
             if number % 7 == 6 {
                 script.delete();

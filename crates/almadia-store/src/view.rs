@@ -2,24 +2,24 @@
 
 use crate::alarm::AlarmTable;
 use crate::auth::AuthTable;
-use crate::bounds::Bounds;
+use crate::bounds::KeyBounds;
 use crate::cluster::ClusterTable;
 use crate::compaction::{self, SweptRevisions};
 use crate::downgrade::Downgrade;
-use crate::hash::{HistoryHash, Sealed};
+use crate::hash::{CompactionHashState, HistoryHash};
 use crate::import::ImportTable;
 use crate::index::{Index, UsageChange};
 use crate::journal::Journal;
 use crate::lease::LeaseTable;
 use crate::outcome::{RangeResult, Refusal, TxnResult};
-use crate::paging::{EvictedRecords, Pinned};
+use crate::paging::{EvictedRecords, PinnedRecords};
 use crate::quota::QuotaTable;
 use crate::read;
 use crate::record::{Position, Record, end_of};
-use crate::sequence::Sequence;
+use crate::sequence::RecordSequence;
 use crate::table;
 use crate::txn;
-use crate::view_age::Generation;
+use crate::view_age::ViewGeneration;
 use almadia_command::{LeaseId, LogIndex, Range, Revision, Term, Txn};
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -39,7 +39,7 @@ pub struct View {
     pub(crate) compacted: Revision,
     pub(crate) index: Index,
     /// The revision log: the records that are neither compacted nor evicted, and those that a checkpoint or a live watcher still needs.
-    pub(crate) revlog: Sequence,
+    pub(crate) revlog: RecordSequence,
     /// Memory used by the records in the revision log.
     pub(crate) revlog_bytes: u64,
     /// The revision log has every record after this revision. The others are compacted, or in the segments of `paged`.
@@ -50,7 +50,7 @@ pub struct View {
     pub(crate) last_dropped: Position,
     /// Access to evicted records, or `None` if eviction is disabled.
     pub(crate) paged: Option<EvictedRecords>,
-    pub(crate) pinned: Pinned,
+    pub(crate) pinned: PinnedRecords,
     pub(crate) sizes: Sizes,
     pub(crate) leases: LeaseTable,
     pub(crate) auth: AuthTable,
@@ -62,12 +62,12 @@ pub struct View {
     pub(crate) journal: Journal,
     pub(crate) hash: HistoryHash,
     /// The state captured at the last locally applied compaction.
-    pub(crate) sealed: Option<Arc<Sealed>>,
+    pub(crate) sealed: Option<Arc<CompactionHashState>>,
     /// Shared by the store and all its views. See [`View::note_checkpointed`].
     pub(crate) checkpointed: Arc<AtomicI64>,
     /// Watches have received everything up to this revision; see [`crate::watch`].
     pub(crate) watched: Arc<AtomicI64>,
-    pub(crate) generation: Generation,
+    pub(crate) generation: ViewGeneration,
 }
 
 /// The amount of data in the store.
@@ -92,14 +92,14 @@ impl View {
             revision: Revision(1),
             compacted: Revision(0),
             index: Index::default(),
-            revlog: Sequence::default(),
+            revlog: RecordSequence::default(),
             released: Revision(0),
             revlog_bytes: 0,
             swept: SweptRevisions::default(),
             dropped_bytes: 0,
             last_dropped: Position::default(),
             paged: None,
-            pinned: Pinned::default(),
+            pinned: PinnedRecords::default(),
             sizes: Sizes::default(),
             leases: LeaseTable::default(),
             auth: AuthTable::default(),
@@ -113,7 +113,7 @@ impl View {
             sealed: None,
             checkpointed: Arc::new(AtomicI64::new(i64::MAX)),
             watched: Arc::new(AtomicI64::new(i64::MAX)),
-            generation: Generation::default(),
+            generation: ViewGeneration::default(),
         }
     }
 
@@ -177,7 +177,7 @@ impl View {
     }
 
     /// Returns the state captured at the last compaction for corruption checks, or `None` if none ran since loading.
-    pub fn sealed(&self) -> Option<&Arc<Sealed>> {
+    pub fn sealed(&self) -> Option<&Arc<CompactionHashState>> {
         self.sealed.as_ref()
     }
 
@@ -263,7 +263,7 @@ impl View {
 
     /// Counts the keys in a range without visiting them, including deleted keys that old revisions may still contain.
     pub fn keys_ever(&self, key: &[u8], range_end: &[u8]) -> u64 {
-        self.index.span(Bounds::new(key, range_end)).inside.entries
+        self.index.span(KeyBounds::new(key, range_end)).inside.entries
     }
 
     /// The newest version of `key` or its stub, if the key exists.

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 /// Shared by consecutive views and their clones. The flag is set once the generation has been sampled.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Generation(Arc<AtomicBool>);
+pub(crate) struct ViewGeneration(Arc<AtomicBool>);
 
-impl Generation {
+impl ViewGeneration {
     /// Starts a new generation if this one has been sampled. Must be called before publishing a view.
     pub(crate) fn advance(&mut self) {
         if self.0.load(Ordering::Relaxed) {

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 /// An in-process cluster.
 pub struct TestCluster {
     network: Network,
-    members: Arc<Mutex<Members>>,
+    members: Arc<Mutex<ClusterTopology>>,
     disks: BTreeMap<MemberId, MemDisk>,
     /// The WAL disks of members with `--wal-dir`.
     pub wal_disks: BTreeMap<MemberId, MemDisk>,
@@ -309,7 +309,7 @@ impl TestCluster {
 
 /// The running members and the active network partitions.
 #[derive(Default)]
-struct Members {
+struct ClusterTopology {
     up: BTreeMap<MemberId, Node>,
     /// Crashed members, kept so that a test holding a handle still gets responses.
     down: Vec<Node>,
@@ -318,7 +318,7 @@ struct Members {
     addresses: BTreeMap<MemberId, String>,
 }
 
-impl Members {
+impl ClusterTopology {
     /// A member has one process at a time, so its ID is also the process ID.
     fn route(&self, own: MemberId, to: &PeerAddress, lane: Lane) -> Option<Route> {
         let target = self.up.get(&to.member)?.member().clone();

@@ -3,7 +3,7 @@
 //! Everything runs on one thread with tokio's paused clock, so timers fire instantly and results do not depend on
 //! machine load. The WAL writer and the storage worker run as tasks instead of threads.
 //!
-//! [`TestCluster`] starts members that already have IDs, and [`Pods`] lets them bootstrap; both use the same network and storage.
+//! [`TestCluster`] starts members that already have IDs, and [`PodCluster`] lets them bootstrap; both use the same network and storage.
 //! The simulator has its own network and storage, because each recorded seed depends on their order of tasks and random draws.
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
@@ -14,8 +14,8 @@ mod storage;
 
 pub use cluster::TestCluster;
 pub use network::{ProcessId, RecordedFrame};
-pub use pods::{Pods, REPLICA};
-pub use storage::{SyncTime, TestStorage};
+pub use pods::{PodCluster, REPLICA};
+pub use storage::{SyncLatency, TestStorage};
 
 use almadia_command::{Command, DeleteRange, GroupId, Kind, Put, Range};
 use almadia_member::Member;

@@ -39,11 +39,11 @@ pub struct Route {
 
 /// The network of one cluster. Clones share it.
 #[derive(Clone, Default)]
-pub struct Network(Arc<Mutex<Links>>);
+pub struct Network(Arc<Mutex<NetworkState>>);
 
 /// The open connections and the faults that apply to them.
 #[derive(Default)]
-pub struct Links {
+pub struct NetworkState {
     pumps: Vec<(ProcessId, ProcessId, JoinHandle<()>)>,
     /// The frames sent so far, if recording is enabled.
     pub recorded: Option<Vec<RecordedFrame>>,
@@ -57,7 +57,7 @@ pub struct Links {
     pub vanished: BTreeSet<MemberId>,
 }
 
-impl Links {
+impl NetworkState {
     fn transfer_time(&self, lane: Lane, bytes: usize) -> Option<Duration> {
         let slow = self.slow.filter(|(slow, _)| *slow == lane);
         let ms = self.bytes_per_ms.map(|rate| bytes / rate).filter(|ms| *ms > 0);
@@ -68,7 +68,7 @@ impl Links {
 
 impl Network {
     /// Locks the state of the network.
-    pub fn links(&self) -> MutexGuard<'_, Links> {
+    pub fn links(&self) -> MutexGuard<'_, NetworkState> {
         self.0.lock().unwrap()
     }
 

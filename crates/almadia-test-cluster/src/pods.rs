@@ -45,14 +45,14 @@ struct PodProcess {
     ending: Option<StopReason>,
 }
 
-type Shared = Arc<Mutex<ProcessTable>>;
+type SharedProcessTable = Arc<Mutex<ProcessTable>>;
 
-fn lock(table: &Shared) -> MutexGuard<'_, ProcessTable> {
+fn lock(table: &SharedProcessTable) -> MutexGuard<'_, ProcessTable> {
     table.lock().unwrap()
 }
 
 /// Resolves the URL of a peer and performs the handshake.
-fn route(table: &Shared, run: ProcessId, to: &PeerAddress, lane: Lane) -> Option<Route> {
+fn route(table: &SharedProcessTable, run: ProcessId, to: &PeerAddress, lane: Lane) -> Option<Route> {
     let shared = lock(table);
     let target = *to.urls.iter().find_map(|url| shared.dns.get(url))?;
     if shared.cut.contains(&run) || shared.cut.contains(&target) {
@@ -70,8 +70,8 @@ fn route(table: &Shared, run: ProcessId, to: &PeerAddress, lane: Lane) -> Option
 }
 
 /// The pods of one self-managed cluster.
-pub struct Pods {
-    table: Shared,
+pub struct PodCluster {
+    table: SharedProcessTable,
     network: Network,
     /// The volume of each pod, by ordinal.
     pub disks: BTreeMap<u32, MemDisk>,
@@ -84,11 +84,11 @@ pub struct Pods {
     random: Random,
 }
 
-impl Pods {
+impl PodCluster {
     /// Creates a cluster with the given number of initial members, without starting them.
     pub fn new(founders: u32) -> Self {
         Self {
-            table: Shared::default(),
+            table: SharedProcessTable::default(),
             network: Network::default(),
             disks: BTreeMap::new(),
             naming: MemberNamePattern::new("m-0", "http://m-%d.pods:2380").unwrap(),
@@ -336,7 +336,7 @@ fn replica_peer(ordinal: u32) -> InitialPeer {
 async fn live(
     joining: JoiningNode,
     run: ProcessId,
-    table: Shared,
+    table: SharedProcessTable,
     target_size: watch::Receiver<Option<u32>>,
     mut has_clients: watch::Receiver<bool>,
 ) {

@@ -1,7 +1,7 @@
 //! Runs a member's file I/O in tasks on the current runtime.
 
 use almadia_consensus::{ApplyPace, StorageHandle};
-use almadia_member::node::{LogEnd, StorageDriver};
+use almadia_member::node::{StorageDriver, WalExitFuture};
 use almadia_store::PagingBudget;
 use almadia_store::disk::DiskStore;
 use almadia_wal::{Options, Wal, Writer};
@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep};
 
 /// The simulated WAL sync latency, shared between clones. A change also affects the sync in progress.
 #[derive(Clone, Default)]
-pub struct SyncTime(Arc<AtomicU64>);
+pub struct SyncLatency(Arc<AtomicU64>);
 
-impl SyncTime {
+impl SyncLatency {
     /// Sets the duration of a sync.
     pub fn set(&self, time: Duration) {
         self.0.store(time.as_millis() as u64, Ordering::Relaxed);
@@ -35,7 +35,7 @@ impl SyncTime {
 #[derive(Default)]
 pub struct TestStorage {
     paging: Option<Arc<PagingBudget>>,
-    sync_time: SyncTime,
+    sync_time: SyncLatency,
     apply_pace: Option<ApplyPace>,
     log: JoinSet<()>,
     log_is_closed: Arc<AtomicBool>,
@@ -43,7 +43,7 @@ pub struct TestStorage {
 
 impl TestStorage {
     /// Creates a driver with slow WAL syncs.
-    pub fn with_sync_time(sync_time: SyncTime) -> Self {
+    pub fn with_sync_time(sync_time: SyncLatency) -> Self {
         Self {
             sync_time,
             ..Self::default()
@@ -90,7 +90,7 @@ impl StorageDriver for TestStorage {
         Ok(StorageHandle::spawn_inline(keeper))
     }
 
-    fn log_end(&mut self) -> LogEnd {
+    fn log_end(&mut self) -> WalExitFuture {
         self.log_is_closed.store(true, Ordering::Relaxed);
         let log = std::mem::take(&mut self.log);
         Box::pin(async {
@@ -101,7 +101,7 @@ impl StorageDriver for TestStorage {
 }
 
 /// Runs the WAL group commit loop, writing and syncing whenever data is pending.
-async fn drive(mut writer: Writer, sync_time: SyncTime, is_closed: Arc<AtomicBool>) {
+async fn drive(mut writer: Writer, sync_time: SyncLatency, is_closed: Arc<AtomicBool>) {
     loop {
         let is_idle = !writer.step_write().expect("the disk of this world does not fail");
         if !is_idle {

@@ -142,9 +142,9 @@ pub async fn hear(connection: &mut (impl AsyncRead + Unpin)) -> Option<Frame> {
 }
 
 /// A connection that sends exactly the given bytes.
-pub struct Wire(pub TcpStream);
+pub struct RawHttp2Connection(pub TcpStream);
 
-impl Wire {
+impl RawHttp2Connection {
     /// Connects without sending anything.
     pub async fn silent(address: SocketAddr) -> Self {
         Self(TcpStream::connect(address).await.expect("the server listens"))

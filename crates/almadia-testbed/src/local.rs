@@ -57,12 +57,12 @@ pub struct LocalCluster {
     plan: Plan,
     members: Vec<LocalMember>,
     /// The settings of a self-managed cluster. With `None`, every member gets a static member list.
-    set: Option<PodSet>,
+    set: Option<SelfManagedConfig>,
 }
 
 /// The settings of members that join and leave like the pods of a StatefulSet.
 #[derive(Debug)]
-struct PodSet {
+struct SelfManagedConfig {
     founders: usize,
     /// The peer URL pattern, with `%d` for the ordinal.
     pattern: String,
@@ -88,7 +88,7 @@ impl LocalCluster {
     pub fn of_set(plan: Plan, founders: usize) -> io::Result<Self> {
         assert!(plan.members <= usize::from(BLOCK), "an ordinal has one digit");
         let pattern = format!("http://127.0.0.1:{}%d", free_block()? / BLOCK);
-        let set = PodSet {
+        let set = SelfManagedConfig {
             founders,
             pattern: pattern.clone(),
             size_file: plan.directory.join("target-size"),
@@ -99,7 +99,11 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    fn with_peers(plan: Plan, peer_url: impl Fn(usize) -> String, set: Option<PodSet>) -> io::Result<Self> {
+    fn with_peers(
+        plan: Plan,
+        peer_url: impl Fn(usize) -> String,
+        set: Option<SelfManagedConfig>,
+    ) -> io::Result<Self> {
         let ports = free_ports(plan.members)?;
         let member = |(ordinal, port): (usize, &u16)| {
             let name = format!("almadia-{ordinal}");

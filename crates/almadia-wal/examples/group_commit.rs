@@ -23,13 +23,13 @@ use bytes::Bytes;
 use hdrhistogram::Histogram;
 
 /// The duration of each group commit phase, in nanoseconds.
-struct Times {
+struct GroupTimings {
     write: Histogram<u64>,
     sync: Histogram<u64>,
     both: Histogram<u64>,
 }
 
-impl Times {
+impl GroupTimings {
     fn new() -> Self {
         let histogram = || Histogram::new(3).expect("3 digits are supported");
         Self {
@@ -40,13 +40,13 @@ impl Times {
     }
 }
 
-struct Clock {
-    times: Arc<Mutex<Times>>,
+struct TimingObserver {
+    times: Arc<Mutex<GroupTimings>>,
     write_began: Instant,
     sync_began: Instant,
 }
 
-impl Observer for Clock {
+impl Observer for TimingObserver {
     fn write_begins(&mut self) {
         self.write_began = Instant::now();
     }
@@ -95,9 +95,9 @@ fn measure(
     time: Duration,
     bytes: usize,
 ) -> Result<(), Box<dyn Error>> {
-    let times = Arc::new(Mutex::new(Times::new()));
+    let times = Arc::new(Mutex::new(GroupTimings::new()));
     let now = Instant::now();
-    let clock = Clock {
+    let clock = TimingObserver {
         times: Arc::clone(&times),
         write_began: now,
         sync_began: now,
@@ -165,7 +165,13 @@ fn keep(wal: Wal) -> impl FnOnce() {
     }
 }
 
-fn report(clients: usize, answered: usize, seconds: f64, counters: &almadia_wal::Counters, times: &Times) {
+fn report(
+    clients: usize,
+    answered: usize,
+    seconds: f64,
+    counters: &almadia_wal::Counters,
+    times: &GroupTimings,
+) {
     let micros = |histogram: &Histogram<u64>| {
         let at = |quantile| histogram.value_at_quantile(quantile) as f64 / 1000.0;
         format!("{:.0} / {:.0}", at(0.5), at(0.99))

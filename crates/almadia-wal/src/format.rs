@@ -119,7 +119,7 @@ impl SegmentHeader {
 
 /// One item of a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Item {
+pub(crate) enum FrameItem {
     Entry(Entry),
     Vote(Vote),
     Committed(LogId),
@@ -299,8 +299,8 @@ impl Frame {
     }
 
     /// Iterates over the frame's items, stopping after the first error.
-    pub(crate) fn items(&self) -> Items {
-        Items {
+    pub(crate) fn items(&self) -> FrameItems {
+        FrameItems {
             bytes: self.bytes.slice(..self.len),
             at: FRAME_HEADER_BYTES,
             left: self.count,
@@ -310,24 +310,24 @@ impl Frame {
 
 /// An error for a frame with a valid checksum but invalid content, caused by a writer bug or an unknown format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Malformed;
+pub(crate) struct MalformedFrame;
 
 /// An iterator over a frame's items. Entries share the frame's buffer.
 #[derive(Debug)]
-pub(crate) struct Items {
+pub(crate) struct FrameItems {
     bytes: Bytes,
     at: usize,
     left: u32,
 }
 
-impl Items {
+impl FrameItems {
     fn take(&mut self, count: usize) -> Option<&[u8]> {
         let taken = self.bytes.get(self.at..self.at.checked_add(count)?)?;
         self.at += count;
         Some(taken)
     }
 
-    fn item(&mut self) -> Option<Item> {
+    fn item(&mut self) -> Option<FrameItem> {
         let start = self.take(4)?;
         let (tag, detail) = (start[0], start[1]);
         if tag == TAG_ENTRY {
@@ -342,20 +342,20 @@ impl Items {
         match tag {
             TAG_VOTE => {
                 let (term, member) = (Term(first), MemberId(second));
-                Some(Item::Vote(Vote {
+                Some(FrameItem::Vote(Vote {
                     term,
                     member,
                     committed: detail == 1,
                 }))
             }
-            TAG_COMMITTED => Some(Item::Committed(id)),
-            TAG_TRUNCATE => Some(Item::Truncate(id)),
-            TAG_PURGE => Some(Item::Purge(id)),
+            TAG_COMMITTED => Some(FrameItem::Committed(id)),
+            TAG_TRUNCATE => Some(FrameItem::Truncate(id)),
+            TAG_PURGE => Some(FrameItem::Purge(id)),
             _ => None,
         }
     }
 
-    fn entry(&mut self, kind: u8) -> Option<Item> {
+    fn entry(&mut self, kind: u8) -> Option<FrameItem> {
         let kind = EntryKind::from_byte(kind)?;
         let fixed = self.take(ENTRY_HEADER_BYTES - 4)?;
         let (len, checksum) = (u32_at(fixed, 0) as usize, u32_at(fixed, 4));
@@ -363,7 +363,7 @@ impl Items {
         let start = self.at;
         self.take(len)?;
         let data = self.bytes.slice(start..start + len);
-        Some(Item::Entry(Entry {
+        Some(FrameItem::Entry(Entry {
             index,
             term,
             kind,
@@ -373,14 +373,14 @@ impl Items {
     }
 }
 
-impl Iterator for Items {
-    type Item = Result<Item, Malformed>;
+impl Iterator for FrameItems {
+    type Item = Result<FrameItem, MalformedFrame>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.left == 0 {
             return (self.at != self.bytes.len()).then(|| {
                 self.at = self.bytes.len();
-                Err(Malformed)
+                Err(MalformedFrame)
             });
         }
         self.left -= 1;
@@ -388,7 +388,7 @@ impl Iterator for Items {
         if item.is_none() {
             (self.left, self.at) = (0, self.bytes.len());
         }
-        Some(item.ok_or(Malformed))
+        Some(item.ok_or(MalformedFrame))
     }
 }
 

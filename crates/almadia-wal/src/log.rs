@@ -9,9 +9,9 @@ use std::time::Duration;
 use almadia_command::{LogIndex, Term};
 use almadia_disk::Disk;
 
-use crate::positions::Positions;
+use crate::positions::PositionIndex;
 use crate::segment::{PreallocatedSegment, Segment};
-use crate::tail::Tail;
+use crate::tail::TailCache;
 use crate::types::{CompletionCallback, Entry, LogId, LogMetadata, Vote};
 use crate::{Counters, WalError};
 
@@ -42,9 +42,9 @@ pub(crate) struct LogState {
     /// The metadata visible to callers, including queued changes.
     pub metadata: LogMetadata,
     pub terms: TermIndex,
-    pub tail: Tail,
+    pub tail: TailCache,
     /// Entry positions in the synced frames.
-    pub positions: Positions,
+    pub positions: PositionIndex,
     /// Indexes of the queued truncations, in order. `positions` after the smallest one belong to dropped entries.
     pub unwritten_truncations: VecDeque<LogIndex>,
     /// All segments, from the oldest to the active one, with consecutive numbers.
@@ -72,8 +72,8 @@ impl LogState {
         Self {
             metadata: LogMetadata::default(),
             terms: TermIndex::default(),
-            tail: Tail::default(),
-            positions: Positions::default(),
+            tail: TailCache::default(),
+            positions: PositionIndex::default(),
             unwritten_truncations: VecDeque::new(),
             segments: VecDeque::new(),
             spares,

@@ -51,7 +51,7 @@ pub(crate) struct FramePosition {
 
 /// An index of all readable entry runs, sorted by both log index and file position.
 #[derive(Debug, Default)]
-pub(crate) struct Positions {
+pub(crate) struct PositionIndex {
     runs: VecDeque<EntryRun>,
     /// The newest entry on disk.
     last: LogIndex,
@@ -59,7 +59,7 @@ pub(crate) struct Positions {
     purged: LogIndex,
 }
 
-impl Positions {
+impl PositionIndex {
     /// Creates the index for a log whose older segments were removed.
     pub(crate) fn beginning_after(last: LogIndex, purged: LogIndex) -> Self {
         Self {

@@ -10,9 +10,11 @@ use std::sync::Arc;
 use almadia_disk::{Disk, DiskFile};
 use bytes::Bytes;
 
-use crate::format::{BLOCK_BYTES, FORMAT_VERSION, Frame, HEADER_BYTES, HeaderError, Item, SegmentHeader};
+use crate::format::{
+    BLOCK_BYTES, FORMAT_VERSION, Frame, FrameItem, HEADER_BYTES, HeaderError, SegmentHeader,
+};
 use crate::log::TermIndex;
-use crate::positions::{FramePosition, PositionChange, Positions};
+use crate::positions::{FramePosition, PositionChange, PositionIndex};
 use crate::segment::{self, DIRECTORY, PreallocatedSegment, Segment};
 use crate::types::{LogId, LogMetadata, Vote};
 use crate::{Options, WalError};
@@ -67,7 +69,7 @@ pub struct RepairedBit {
 pub(crate) struct LogScan {
     pub metadata: LogMetadata,
     pub terms: TermIndex,
-    pub positions: Positions,
+    pub positions: PositionIndex,
     pub segments: VecDeque<Arc<Segment>>,
     /// Offset of the next frame.
     pub end: u64,
@@ -186,7 +188,7 @@ impl LogScan {
         Self {
             metadata,
             terms: TermIndex::default(),
-            positions: Positions::beginning_after(metadata.last_index(), metadata.purged_index()),
+            positions: PositionIndex::beginning_after(metadata.last_index(), metadata.purged_index()),
             segments: VecDeque::new(),
             end: HEADER_BYTES,
             crc: header.previous_crc,
@@ -271,7 +273,7 @@ impl LogScan {
         let damaged = |what| segment.damaged(self.end, what);
         for item in frame.items() {
             match item.map_err(|_| damaged("a record has a valid checksum but an unknown format"))? {
-                Item::Entry(entry) => {
+                FrameItem::Entry(entry) => {
                     if !self.metadata.accepts(entry.index) {
                         return Err(damaged("log entry indexes are not consecutive"));
                     }
@@ -279,14 +281,14 @@ impl LogScan {
                     self.terms.push(entry.log_id());
                     PositionChange::add_entry(&mut self.effects, entry.index);
                 }
-                Item::Vote(vote) => self.metadata.vote = Some(vote),
-                Item::Committed(id) => self.metadata.commit(id),
-                Item::Truncate(keep) => {
+                FrameItem::Vote(vote) => self.metadata.vote = Some(vote),
+                FrameItem::Committed(id) => self.metadata.commit(id),
+                FrameItem::Truncate(keep) => {
                     self.metadata.truncate(keep);
                     self.terms.truncate(self.metadata.last_index());
                     self.effects.push(PositionChange::Truncate(keep));
                 }
-                Item::Purge(upto) => {
+                FrameItem::Purge(upto) => {
                     self.terms.purge(upto.index, self.metadata.last_index());
                     self.metadata.purge(upto);
                     self.effects.push(PositionChange::Purge(upto));

@@ -10,12 +10,12 @@ use crate::types::Entry;
 
 /// The in-memory suffix of the log.
 #[derive(Debug, Default)]
-pub(crate) struct Tail {
+pub(crate) struct TailCache {
     entries: VecDeque<Entry>,
     bytes: usize,
 }
 
-impl Tail {
+impl TailCache {
     pub(crate) fn first(&self) -> Option<LogIndex> {
         self.entries.front().map(|entry| entry.index)
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use almadia_command::LogIndex;
 use almadia_disk::Disk;
 
-use crate::format::{ENTRY_HEADER_BYTES, Item};
+use crate::format::{ENTRY_HEADER_BYTES, FrameItem};
 use crate::log::{LogState, SharedLog, WriteRequest};
 use crate::open;
 use crate::positions::EntryRun;
@@ -321,7 +321,7 @@ fn read_run(
     let mut entries: Vec<Entry> = Vec::new();
     for item in frame.items() {
         let item = item.map_err(|_| damaged("a record has a valid checksum but an unknown format"))?;
-        let Item::Entry(entry) = item else { continue };
+        let FrameItem::Entry(entry) = item else { continue };
         let offset = entry.index.get().checked_sub(from.get());
         entries.truncate(offset.map_or(0, |offset| offset as usize));
         if offset.is_some() {

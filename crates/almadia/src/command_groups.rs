@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn every_command_is_listed_once() {
-        let program = crate::Program::command();
+        let program = crate::AlmadiaCli::command();
         let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
         let mut names: Vec<&str> = visible.map(Command::get_name).collect();
         let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| *names).copied().collect();

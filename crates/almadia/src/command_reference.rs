@@ -1,7 +1,7 @@
 //! Generates the command reference, and checks it against `docs/reference/commands.md`.
 
 use crate::reference_page::{check, item, paragraph};
-use crate::{Program, command_groups};
+use crate::{AlmadiaCli, command_groups};
 use clap::{Arg, Command, CommandFactory};
 
 const INTRODUCTION: &str = "This page describes every `almadia` command. `almadia help COMMAND` prints the same information. \
@@ -142,7 +142,7 @@ fn sentence(text: &str) -> String {
 
 #[test]
 fn command_reference_is_current() {
-    let mut program = Program::command();
+    let mut program = AlmadiaCli::command();
     program.build();
     let mut page = paragraph(INTRODUCTION);
     for (heading, commands) in command_groups::of(&program) {

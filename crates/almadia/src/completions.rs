@@ -83,7 +83,7 @@ mod tests {
 
     #[derive(Parser)]
     #[command(name = "almadia")]
-    struct Program {
+    struct TestCli {
         #[command(flatten)]
         _global: GlobalOptions,
         #[command(subcommand)]
@@ -92,7 +92,7 @@ mod tests {
 
     fn script_for(shell: Shell) -> String {
         let hidden = Command::new("internal-task").hide(true);
-        let mut program = <Program as clap::CommandFactory>::command().subcommand(hidden);
+        let mut program = <TestCli as clap::CommandFactory>::command().subcommand(hidden);
         String::from_utf8(script(shell, &mut program)).unwrap()
     }
 

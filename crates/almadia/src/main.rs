@@ -45,7 +45,7 @@ Examples:
   almadia put color red && almadia get color
   almadia status --cluster --endpoints almadia-0.almadia-peers:2379"
 )]
-struct Program {
+struct AlmadiaCli {
     #[command(flatten)]
     global: global::GlobalOptions,
     #[command(flatten)]
@@ -68,7 +68,7 @@ struct Program {
 #[command(name = "etcdutl", subcommand_required = true, arg_required_else_help = true)]
 // etcdutl's --timeout is for a file lock, and may be 0.
 #[command(mut_arg("timeout", |flag| flag.value_parser(almadia_client::parse::duration)))]
-struct Etcdutl {
+struct EtcdutlCli {
     #[command(flatten)]
     global: global::GlobalOptions,
     #[command(subcommand)]
@@ -131,9 +131,13 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let outcome = if etcdutl::is_called_etcdutl() {
-        parse(Etcdutl::command(), arguments).map(|program| almadia_client::finish(run_etcdutl(&program)))
+        parse(EtcdutlCli::command(), arguments).map(|program| almadia_client::finish(run_etcdutl(&program)))
     } else {
-        parse(command_groups::with_grouped_help(Program::command()), arguments).map(run)
+        parse(
+            command_groups::with_grouped_help(AlmadiaCli::command()),
+            arguments,
+        )
+        .map(run)
     };
     outcome.unwrap_or_else(|error| usage::complain(&error))
 }
@@ -149,13 +153,13 @@ fn parse<P: Parser>(command: clap::Command, mut arguments: Vec<OsString>) -> Res
     P::from_arg_matches(&usage::flowing(parser).try_get_matches_from(arguments)?)
 }
 
-fn run_etcdutl(program: &Etcdutl) -> Result<u8, error::CommandError> {
+fn run_etcdutl(program: &EtcdutlCli) -> Result<u8, error::CommandError> {
     let output = program.global.print_as()?;
     let report = etcdutl::run(&program.command, output)?;
     report.print(output).map(|()| report.exit_code)
 }
 
-fn run(program: Program) -> ExitCode {
+fn run(program: AlmadiaCli) -> ExitCode {
     let token = program.auth_jwt_token.as_deref();
     let log_in = || match token.filter(|token| !token.is_empty()) {
         Some(token) => login::Login::with_token(token).map(Some),
@@ -182,7 +186,7 @@ fn run(program: Program) -> ExitCode {
         Command::Backup(arguments) => almadia_backup::run(&arguments, &program.global, &program.login),
         Command::RenewSecrets(arguments) => almadia_client::finish(renew_secrets::run(arguments)),
         Command::ManPages { directory } => {
-            let written = clap_mangen::generate_to(Program::command(), directory);
+            let written = clap_mangen::generate_to(AlmadiaCli::command(), directory);
             almadia_client::finish(
                 written
                     .map(|()| error::EXIT_OK)
@@ -191,7 +195,7 @@ fn run(program: Program) -> ExitCode {
         }
         Command::Cert(command) => cert::run(&command, program.global.output),
         Command::Completions(arguments) => {
-            let printed = completions::run(&arguments, &mut Program::command());
+            let printed = completions::run(&arguments, &mut AlmadiaCli::command());
             almadia_client::finish(printed.map(|()| error::EXIT_OK))
         }
     }
@@ -203,21 +207,21 @@ mod tests {
 
     #[test]
     fn clap_definition_is_valid() {
-        Program::command().debug_assert();
-        Etcdutl::command().debug_assert();
-        command_line::lenient(Program::command(), Dialect::Etcd).debug_assert();
+        AlmadiaCli::command().debug_assert();
+        EtcdutlCli::command().debug_assert();
+        command_line::lenient(AlmadiaCli::command(), Dialect::Etcd).debug_assert();
     }
 
     #[test]
     fn kube_workload_is_not_parsed_as_kubernetes_command() {
         let words = ["bench".into(), "kube".into()];
-        assert!(command_line::normalize(&Program::command(), &words, Dialect::Etcd).is_none());
+        assert!(command_line::normalize(&AlmadiaCli::command(), &words, Dialect::Etcd).is_none());
     }
 
     #[test]
     fn global_flags_work_before_and_after_command() {
         for line in ["almadia --timeout 1s get a", "almadia get a --timeout 1s"] {
-            let program = Program::try_parse_from(line.split(' ')).expect("valid");
+            let program = AlmadiaCli::try_parse_from(line.split(' ')).expect("valid");
             assert_eq!(program.global.timeout, std::time::Duration::from_secs(1));
         }
     }

@@ -8,7 +8,7 @@ use std::fmt;
 
 use almadia_client::error::CommandError;
 
-use super::name::{Chunk, Mark, NAME_PREFIX, Position, Snapshot, Timeline};
+use super::name::{Chunk, NAME_PREFIX, Snapshot, TimedPosition, Timeline, TimelinePosition};
 use crate::location::BackupLocation;
 use crate::point::format_point;
 
@@ -24,7 +24,7 @@ pub struct Catalog {
 
 /// A cluster state, identified by its last revision and journal event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Point {
+pub struct RestorePoint {
     /// The timeline that contains the point.
     pub timeline: Timeline,
     /// The last revision.
@@ -37,11 +37,11 @@ pub struct Point {
 
 /// A range in which every point from `first` to `last` can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Interval {
+pub struct RestorableInterval {
     /// The oldest restorable point.
-    pub first: Point,
+    pub first: RestorePoint,
     /// The newest restorable point.
-    pub last: Point,
+    pub last: RestorePoint,
     /// Total size of the interval's snapshots and of one chain of chunks.
     pub bytes: u64,
 }
@@ -49,11 +49,11 @@ pub struct Interval {
 /// A gap in a timeline that no chunk covers. Its `Display` output is used in error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Hole {
+pub struct TimelineGap {
     /// The last point before the missing changes.
-    pub after: Point,
+    pub after: RestorePoint,
     /// The start of the next object.
-    pub until: Point,
+    pub until: RestorePoint,
 }
 
 impl Catalog {
@@ -106,9 +106,9 @@ impl Catalog {
     }
 
     /// The start and the end of a timeline's chunks, whether or not they are restorable.
-    pub(super) fn extent(&self, timeline: Timeline) -> Option<(Point, Point)> {
+    pub(super) fn extent(&self, timeline: Timeline) -> Option<(RestorePoint, RestorePoint)> {
         let (start, end) = (self.chunks_of(timeline).first()?.start, self.head(timeline)?.end);
-        Some((Point::at(timeline, start), Point::at(timeline, end)))
+        Some((RestorePoint::at(timeline, start), RestorePoint::at(timeline, end)))
     }
 
     /// Returns the most recently written timeline.
@@ -131,7 +131,7 @@ impl Catalog {
     }
 
     /// Returns the shortest sequence of chunks that extends as far as possible from `from`.
-    pub fn chain(&self, timeline: Timeline, from: Mark) -> Vec<Chunk> {
+    pub fn chain(&self, timeline: Timeline, from: TimedPosition) -> Vec<Chunk> {
         let mut chunks = self.chunks_of(timeline).iter().peekable();
         let (mut chain, mut reached) = (Vec::new(), from);
         loop {
@@ -149,11 +149,16 @@ impl Catalog {
     }
 
     /// Returns the chunks that cover the changes in `(from, to]`, or `None` if a chunk is missing.
-    pub fn path(&self, timeline: Timeline, from: Position, to: Position) -> Option<Vec<Chunk>> {
+    pub fn path(
+        &self,
+        timeline: Timeline,
+        from: TimelinePosition,
+        to: TimelinePosition,
+    ) -> Option<Vec<Chunk>> {
         if from >= to {
             return Some(Vec::new());
         }
-        let from = Mark {
+        let from = TimedPosition {
             position: from,
             time_ms: u64::MAX,
         };
@@ -163,14 +168,14 @@ impl Catalog {
     }
 
     /// The newest snapshot from which `to` can be restored.
-    pub fn base(&self, timeline: Timeline, to: Position) -> Option<Snapshot> {
+    pub fn base(&self, timeline: Timeline, to: TimelinePosition) -> Option<Snapshot> {
         let mut snapshots = self.snapshots_of(timeline).iter();
         let snapshot = snapshots.rfind(|snapshot| snapshot.mark.position <= to)?;
         self.path(timeline, snapshot.mark.position, to).map(|_| *snapshot)
     }
 
     /// The restorable intervals, by timeline and then oldest first.
-    pub fn intervals(&self) -> Vec<Interval> {
+    pub fn intervals(&self) -> Vec<RestorableInterval> {
         let continued = self.timelines().into_iter().filter_map(|timeline| {
             let start = self.predecessor(timeline)?;
             self.route(start).map(|_| (timeline, start.mark(), 0))
@@ -179,7 +184,7 @@ impl Catalog {
             .snapshots
             .iter()
             .map(|one| (one.timeline, one.mark, one.bytes));
-        let mut intervals: Vec<Interval> = Vec::new();
+        let mut intervals: Vec<RestorableInterval> = Vec::new();
         for (timeline, mark, bytes) in continued.chain(snapshots).collect::<BTreeSet<_>>() {
             match intervals.last_mut() {
                 Some(known) if known.last.timeline == timeline && mark.position <= known.last.position() => {
@@ -187,9 +192,9 @@ impl Catalog {
                 }
                 _ => {
                     let chain = self.chain(timeline, mark);
-                    intervals.push(Interval {
-                        first: Point::at(timeline, mark),
-                        last: Point::at(timeline, chain.last().map_or(mark, |chunk| chunk.end)),
+                    intervals.push(RestorableInterval {
+                        first: RestorePoint::at(timeline, mark),
+                        last: RestorePoint::at(timeline, chain.last().map_or(mark, |chunk| chunk.end)),
                         bytes: bytes + chain.iter().map(|chunk| chunk.bytes).sum::<u64>(),
                     });
                 }
@@ -199,18 +204,18 @@ impl Catalog {
     }
 
     /// The holes after the first restorable point of each timeline. Chunks before it are not needed.
-    pub fn holes(&self) -> Vec<Hole> {
+    pub fn holes(&self) -> Vec<TimelineGap> {
         let (mut holes, mut firsts) = (Vec::new(), self.intervals());
         firsts.dedup_by_key(|interval| interval.first.timeline);
-        for Interval { first, .. } in firsts {
+        for RestorableInterval { first, .. } in firsts {
             let (timeline, mut reached) = (first.timeline, first.mark());
             let snapshots = self.snapshots_of(timeline).iter().map(|one| (one.mark, one.mark));
             let chunks = self.chunks_of(timeline).iter().map(|one| (one.start, one.end));
             for (start, end) in chunks.chain(snapshots).collect::<BTreeSet<_>>() {
                 if start.position > reached.position {
-                    holes.push(Hole {
-                        after: Point::at(timeline, reached),
-                        until: Point::at(timeline, start),
+                    holes.push(TimelineGap {
+                        after: RestorePoint::at(timeline, reached),
+                        until: RestorePoint::at(timeline, start),
                     });
                 }
                 reached = reached.max(end);
@@ -236,9 +241,9 @@ impl Catalog {
     }
 }
 
-impl Point {
+impl RestorePoint {
     /// Returns the point at `mark`, rounded down to the last complete revision.
-    pub fn at(timeline: Timeline, mark: Mark) -> Self {
+    pub fn at(timeline: Timeline, mark: TimedPosition) -> Self {
         Self {
             timeline,
             revision: mark.position.revision,
@@ -249,8 +254,8 @@ impl Point {
     }
 
     /// The position within the timeline.
-    pub fn position(self) -> Position {
-        Position::new(self.revision, self.sequence)
+    pub fn position(self) -> TimelinePosition {
+        TimelinePosition::new(self.revision, self.sequence)
     }
 
     /// Returns the equivalent point in another timeline of the same branch.
@@ -259,21 +264,21 @@ impl Point {
     }
 
     /// Returns the point's position and time.
-    pub fn mark(self) -> Mark {
-        Mark {
+    pub fn mark(self) -> TimedPosition {
+        TimedPosition {
             position: self.position(),
             time_ms: self.time_ms,
         }
     }
 }
 
-impl fmt::Display for Point {
+impl fmt::Display for RestorePoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&format_point(self.revision, self.time_ms))
     }
 }
 
-impl fmt::Display for Hole {
+impl fmt::Display for TimelineGap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { after, until } = self;
         let number = after.timeline.number;

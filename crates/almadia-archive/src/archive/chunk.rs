@@ -5,9 +5,9 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::Archive;
-use super::format::{Block, Content, Index, PRELUDE_BYTES, Query};
+use super::format::{BlockDescriptor, ChangeQuery, ChunkContent, ChunkIndex, PRELUDE_BYTES};
 use super::name::Chunk;
-use super::object::{Object, ReadError};
+use super::object::{ObjectReader, ReadError};
 
 /// Maximum gap between blocks that are fetched in one request.
 const SKIPPED_BYTES_MAX: u64 = 128 << 10;
@@ -15,17 +15,17 @@ const SKIPPED_BYTES_MAX: u64 = 128 << 10;
 /// A chunk whose index has been read and verified.
 pub(super) struct ChunkReader<'a> {
     chunk: Chunk,
-    object: Object<'a>,
-    index: Index,
+    object: ObjectReader<'a>,
+    index: ChunkIndex,
     index_end: u64,
 }
 
 impl<'a> ChunkReader<'a> {
     pub(super) async fn open(archive: &'a Archive, chunk: Chunk) -> Result<Self, ReadError> {
         let identities = chunk.timeline.is_encrypted.then_some(&archive.identities);
-        let mut object = Object::open(&archive.folder, chunk.name(), chunk.bytes, identities).await?;
-        let index_end = Index::end(&object.read(0..PRELUDE_BYTES).await?)?;
-        let index = Index::read(&object.read(0..index_end).await?)?;
+        let mut object = ObjectReader::open(&archive.folder, chunk.name(), chunk.bytes, identities).await?;
+        let index_end = ChunkIndex::end(&object.read(0..PRELUDE_BYTES).await?)?;
+        let index = ChunkIndex::read(&object.read(0..index_end).await?)?;
         if index.name != chunk.name() {
             return Err(ReadError::damaged("it has the content of another chunk"));
         }
@@ -53,14 +53,14 @@ impl<'a> ChunkReader<'a> {
     }
 
     /// The uncompressed size of the blocks that the query needs.
-    pub(super) fn raw_bytes(&self, query: &Query) -> u64 {
+    pub(super) fn raw_bytes(&self, query: &ChangeQuery) -> u64 {
         let blocks = self.selected(query).into_iter();
         blocks.map(|(block, _)| u64::from(block.raw_bytes)).sum()
     }
 
     /// Reads the records that match the query, in apply order.
-    pub(super) async fn read(mut self, query: &Query) -> Result<Content, ReadError> {
-        let mut content = Content::default();
+    pub(super) async fn read(mut self, query: &ChangeQuery) -> Result<ChunkContent, ReadError> {
+        let mut content = ChunkContent::default();
         let blocks = self.selected(query);
         for run in blocks.chunk_by(|(_, a), (_, b)| b.start - a.end <= SKIPPED_BYTES_MAX) {
             let start = run[0].1.start;
@@ -76,14 +76,14 @@ impl<'a> ChunkReader<'a> {
         Ok(content)
     }
 
-    fn selected(&self, query: &Query) -> Vec<(Block, Range<u64>)> {
+    fn selected(&self, query: &ChangeQuery) -> Vec<(BlockDescriptor, Range<u64>)> {
         let blocks = self.index.blocks(self.index_end);
         let selected = blocks.filter(|(block, at)| !at.is_empty() && query.overlaps(block));
         selected.map(|(block, at)| (block.clone(), at)).collect()
     }
 
     /// Checks that the records match the chunk's name.
-    fn check(&self, content: &Content, query: &Query) -> Result<(), ReadError> {
+    fn check(&self, content: &ChunkContent, query: &ChangeQuery) -> Result<(), ReadError> {
         let (start, end) = (self.chunk.start.position, self.chunk.end.position);
         let mut changes = content
             .changes

@@ -35,7 +35,7 @@ const COMPRESSION_RATIO_MAX: usize = 256;
 
 /// Selects the changes and events to read.
 #[derive(Clone, Debug, Default)]
-pub struct Query {
+pub struct ChangeQuery {
     /// The key ranges. If empty, no keys are selected.
     pub ranges: Vec<KeyRange>,
     /// Whether to include journal events.
@@ -44,14 +44,14 @@ pub struct Query {
 
 /// Encoded records in apply order.
 #[derive(Default)]
-pub struct Records {
+pub struct EncodedRecords {
     bytes: Vec<u8>,
     count: usize,
 }
 
 /// A put or a deletion, without its key.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Change {
+pub(super) struct ChangeRecord {
     #[prost(int64, tag = "1")]
     pub revision: i64,
     #[prost(uint32, tag = "2")]
@@ -74,14 +74,14 @@ pub(super) struct Change {
 
 /// Describes a chunk and its blocks.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Index {
+pub(super) struct ChunkIndex {
     /// The object's name, stored to detect a renamed or swapped object.
     #[prost(string, tag = "1")]
     pub name: String,
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub excluded: Vec<Bytes>,
     #[prost(message, repeated, tag = "3")]
-    blocks: Vec<Block>,
+    blocks: Vec<BlockDescriptor>,
     /// Whether the chunk had no base snapshot when it was stored. Distinguishes a snapshot that was never taken from a
     /// lost one.
     #[prost(bool, tag = "4")]
@@ -90,7 +90,7 @@ pub(super) struct Index {
 
 /// The index entry of one block. Blocks are stored contiguously.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Block {
+pub(super) struct BlockDescriptor {
     #[prost(bytes = "bytes", tag = "1")]
     first_key: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
@@ -105,13 +105,13 @@ pub(super) struct Block {
 
 /// The selected records of a chunk.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Content {
+pub(super) struct ChunkContent {
     /// The changes, with their keys.
-    pub changes: Vec<(Bytes, Change)>,
+    pub changes: Vec<(Bytes, ChangeRecord)>,
     pub events: Vec<JournalEvent>,
 }
 
-impl Query {
+impl ChangeQuery {
     /// Selects all keys and events.
     pub(crate) fn everything() -> Self {
         Self {
@@ -137,7 +137,7 @@ impl Query {
     }
 
     /// Returns true if the block may contain selected records. Key truncation preserves order, so no block is missed.
-    pub(super) fn overlaps(&self, block: &Block) -> bool {
+    pub(super) fn overlaps(&self, block: &BlockDescriptor) -> bool {
         let overlaps = |range: &KeyRange| {
             *truncated(&range.key) <= block.last_key[..] && is_before_end(&block.first_key, range)
         };
@@ -157,15 +157,15 @@ fn truncated(key: &[u8]) -> &[u8] {
     &key[..key.len().min(INDEX_KEY_BYTES_MAX)]
 }
 
-impl Records {
+impl EncodedRecords {
     /// Appends the changes of a revision.
     pub fn push_revision(&mut self, revision: RevisionChanges) {
         let author = revision.author.map(|author| author.encode_to_vec());
-        let mut record = Change {
+        let mut record = ChangeRecord {
             revision: revision.revision,
             time_ms: revision.time_ms,
             author: author.unwrap_or_default().into(),
-            ..Change::default()
+            ..ChangeRecord::default()
         };
         for change in revision.changes {
             let Some(pair) = change.kv else { continue };
@@ -200,7 +200,12 @@ impl Records {
 }
 
 /// Encodes consecutive records into a chunk with the given name.
-pub fn encode(name: &str, excluded: &[Bytes], awaits_snapshot: bool, records: &[Records]) -> Vec<Bytes> {
+pub fn encode(
+    name: &str,
+    excluded: &[Bytes],
+    awaits_snapshot: bool,
+    records: &[EncodedRecords],
+) -> Vec<Bytes> {
     let mut sorted = Vec::with_capacity(records.iter().map(|records| records.count).sum());
     for records in records {
         let mut rest = &records.bytes[..];
@@ -208,7 +213,7 @@ pub fn encode(name: &str, excluded: &[Bytes], awaits_snapshot: bool, records: &[
     }
     // Stable, so the changes of one key stay in order.
     sorted.sort_by_key(|(key, _)| *key);
-    let mut index = Index {
+    let mut index = ChunkIndex {
         name: name.to_owned(),
         excluded: excluded.to_vec(),
         blocks: Vec::new(),
@@ -220,7 +225,7 @@ pub fn encode(name: &str, excluded: &[Bytes], awaits_snapshot: bool, records: &[
         put_field(&mut raw, body);
         if raw.len() >= BLOCK_BYTES || at + 1 == sorted.len() {
             let stored = compress(&raw);
-            index.blocks.push(Block {
+            index.blocks.push(BlockDescriptor {
                 first_key: Bytes::copy_from_slice(truncated(sorted[first].0)),
                 last_key: Bytes::copy_from_slice(truncated(key)),
                 stored_bytes: length(&stored),
@@ -241,7 +246,7 @@ pub fn encode(name: &str, excluded: &[Bytes], awaits_snapshot: bool, records: &[
     parts
 }
 
-impl Index {
+impl ChunkIndex {
     /// Parses the first [`PRELUDE_BYTES`] of a chunk and returns the offset at which the index ends.
     pub(super) fn end(prelude: &[u8]) -> Result<u64, String> {
         let fields = prelude.strip_prefix(MAGIC).filter(|fields| fields.len() >= 12);
@@ -263,7 +268,7 @@ impl Index {
     }
 
     /// Returns each block with its byte range in the chunk. `start` is the end of the index.
-    pub(super) fn blocks(&self, start: u64) -> impl Iterator<Item = (&Block, Range<u64>)> {
+    pub(super) fn blocks(&self, start: u64) -> impl Iterator<Item = (&BlockDescriptor, Range<u64>)> {
         self.blocks.iter().scan(start, |offset, block| {
             let start = *offset;
             *offset += u64::from(block.stored_bytes);
@@ -272,9 +277,14 @@ impl Index {
     }
 }
 
-impl Content {
+impl ChunkContent {
     /// Verifies a block and appends the records that match the query.
-    pub(super) fn add_block(&mut self, block: &Block, stored: &[u8], query: &Query) -> Result<(), String> {
+    pub(super) fn add_block(
+        &mut self,
+        block: &BlockDescriptor,
+        stored: &[u8],
+        query: &ChangeQuery,
+    ) -> Result<(), String> {
         let raw = decompress(stored, block.crc)?;
         let mut rest = &raw[..];
         while !rest.is_empty() {
@@ -286,7 +296,7 @@ impl Content {
             let decoded = if key.is_empty() {
                 JournalEvent::decode(body).map(|event| self.events.push(event))
             } else {
-                Change::decode(body).map(|change| self.changes.push((key, change)))
+                ChangeRecord::decode(body).map(|change| self.changes.push((key, change)))
             };
             decoded.map_err(|error| error.to_string())?;
         }
@@ -294,7 +304,7 @@ impl Content {
     }
 }
 
-impl Change {
+impl ChangeRecord {
     /// Creates a revision with this change's metadata and an empty change list.
     pub(super) fn to_revision(&self) -> RevisionChanges {
         let author = Some(&self.author[..]).filter(|author| !author.is_empty());
@@ -363,17 +373,17 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn one_put() -> Records {
-        let change = Change {
+    fn one_put() -> EncodedRecords {
+        let change = ChangeRecord {
             revision: 7,
             time_ms: 9,
             version: 1,
             value: "v".into(),
-            ..Change::default()
+            ..ChangeRecord::default()
         };
         let mut revision = change.to_revision();
         revision.changes.push(change.into_key_change("k".into()));
-        let mut records = Records::default();
+        let mut records = EncodedRecords::default();
         records.push_revision(revision);
         records
     }
@@ -389,7 +399,7 @@ mod tests {
         ];
         let (prelude, stored) = parts[0].split_at(PRELUDE_BYTES as usize);
         assert_eq!(&prelude[..12], b"ALMA-chg\x01\0\0\0");
-        assert_eq!(Index::end(prelude), Ok(parts[0].len() as u64));
+        assert_eq!(ChunkIndex::end(prelude), Ok(parts[0].len() as u64));
         let crc = (&prelude[16..]).get_u32_le();
         assert_eq!(decompress(stored, crc).unwrap(), index.concat());
     }
@@ -405,16 +415,16 @@ mod tests {
             let raw = [&one_put().bytes[..kept], &noise].concat();
             let stored = if is_compressed { compress(&raw) } else { noise.into() };
             let crc = crc32c::crc32c(&stored);
-            let mut content = Content::default();
-            let outcome = content.add_block(&Block { crc, ..Block::default() }, &stored, &Query::everything());
+            let mut content = ChunkContent::default();
+            let outcome = content.add_block(&BlockDescriptor { crc, ..BlockDescriptor::default() }, &stored, &ChangeQuery::everything());
             if is_compressed && kept == 12 {
                 prop_assert_eq!(content.changes[0].1.to_revision().revision, 7, "{:?}", outcome);
             }
             let prelude = [FORMAT_VERSION, length(&stored), crc].map(u32::to_le_bytes);
             let front = [&MAGIC[..], prelude.as_flattened(), &stored[..]].concat();
-            let blocks = Index::read(&front).map_or(0, |index| index.blocks(0).count());
+            let blocks = ChunkIndex::read(&front).map_or(0, |index| index.blocks(0).count());
             prop_assert!(blocks <= raw.len() * COMPRESSION_RATIO_MAX);
-            prop_assert!(Index::read(&front[..kept]).is_err());
+            prop_assert!(ChunkIndex::read(&front[..kept]).is_err());
         }
     }
 }

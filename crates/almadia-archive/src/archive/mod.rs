@@ -30,19 +30,19 @@ use std::time::Duration;
 use almadia_client::error::CommandError;
 use bytes::Bytes;
 
-pub use self::catalog::{Catalog, Interval, Point};
-pub use self::changes::Item;
+pub use self::catalog::{Catalog, RestorableInterval, RestorePoint};
+pub use self::changes::HistoryItem;
 use self::chunk::ChunkReader;
-pub use self::format::{Query, Records, encode as encode_chunk};
+pub use self::format::{ChangeQuery, EncodedRecords, encode as encode_chunk};
 pub use self::leases::{ASSUMED_TTL_SECONDS, is_placeholder, placeholder};
-pub use self::name::{Chunk, Mark, Position, Snapshot, Timeline, Witness};
+pub use self::name::{Chunk, HistoryFingerprint, Snapshot, TimedPosition, Timeline, TimelinePosition};
 use self::object::ReadError;
 pub use self::replay::RestoreSummary;
-pub use self::resolve::{Scope, Target};
+pub use self::resolve::{RestoreTarget, TimelineFilter};
 pub use self::retention::expired;
-use self::timelines::Route;
-pub use self::timelines::Transition;
-pub use self::walk::{WalkItem, Window};
+pub use self::timelines::IntervalTransition;
+use self::timelines::RestoreRoute;
+pub use self::walk::{HistoryWindow, WalkItem};
 use crate::encryption::{Identities, IdentityArguments};
 use crate::location::BackupLocation;
 
@@ -97,7 +97,7 @@ impl Archive {
     }
 
     /// The restorable intervals, oldest first.
-    pub fn intervals(&self) -> Vec<Interval> {
+    pub fn intervals(&self) -> Vec<RestorableInterval> {
         self.catalog().intervals()
     }
 
@@ -107,8 +107,8 @@ impl Archive {
         let is_related = |timeline: &Timeline| timeline.is_related(cluster_id, lineage);
         match timelines.last() {
             Some(other) if !timelines.iter().any(is_related) => Err(self.error_near(
-                Target::Newest,
-                Scope::default(),
+                RestoreTarget::Newest,
+                TimelineFilter::default(),
                 format!(
                     "{self} is the archive of another cluster ({:016x}, not {cluster_id:016x})",
                     other.cluster_id
@@ -140,11 +140,11 @@ impl Archive {
     }
 
     /// Returns the excluded prefixes, whose keys cannot be restored at the given point.
-    pub async fn excluded_at(&self, point: Point) -> Result<Vec<Bytes>, CommandError> {
+    pub async fn excluded_at(&self, point: RestorePoint) -> Result<Vec<Bytes>, CommandError> {
         self.excluded_on(&self.route(point)?).await
     }
 
-    async fn excluded_on(&self, route: &Route) -> Result<Vec<Bytes>, CommandError> {
+    async fn excluded_on(&self, route: &RestoreRoute) -> Result<Vec<Bytes>, CommandError> {
         let mut excluded = Vec::new();
         for (_, to) in &route.legs {
             excluded.extend(self.excluded(to.timeline).await?);
@@ -154,7 +154,7 @@ impl Archive {
         Ok(excluded)
     }
 
-    fn route(&self, point: Point) -> Result<Route, CommandError> {
+    fn route(&self, point: RestorePoint) -> Result<RestoreRoute, CommandError> {
         self.catalog().route(point).ok_or_else(|| self.lost(point))
     }
 
@@ -180,7 +180,11 @@ impl Archive {
         let (damage, mut catalog) = match error {
             ReadError::Failed(error) => return Err(error),
             ReadError::Locked(why) => {
-                return Err(self.error_near(Target::Newest, Scope::default(), format!("{self} {why}")));
+                return Err(self.error_near(
+                    RestoreTarget::Newest,
+                    TimelineFilter::default(),
+                    format!("{self} {why}"),
+                ));
             }
             ReadError::Missing => (None, Catalog::load(&self.folder).await?),
             ReadError::Damaged(why) => {
@@ -201,7 +205,7 @@ impl Archive {
     }
 
     /// Discards an unreadable base snapshot, and returns the error to report for `point`.
-    async fn abandon(&self, base: Snapshot, point: Point, error: ReadError) -> CommandError {
+    async fn abandon(&self, base: Snapshot, point: RestorePoint, error: ReadError) -> CommandError {
         self.discard(base.name(), error)
             .await
             .err()
@@ -228,10 +232,10 @@ impl Archive {
     }
 
     /// Builds the error for a point that became unrestorable when an object was discarded.
-    fn lost(&self, point: Point) -> CommandError {
+    fn lost(&self, point: RestorePoint) -> CommandError {
         let holes = self.catalog().holes();
         let is_before =
-            |after: Point| after.timeline == point.timeline && after.position() < point.position();
+            |after: RestorePoint| after.timeline == point.timeline && after.position() < point.position();
         let cause = self
             .damage()
             .unwrap_or_else(|| match holes.iter().rfind(|hole| is_before(hole.after)) {
@@ -241,12 +245,12 @@ impl Archive {
         self.error_at(point, cause)
     }
 
-    fn error_at(&self, point: Point, cause: String) -> CommandError {
-        let scope = Scope {
+    fn error_at(&self, point: RestorePoint, cause: String) -> CommandError {
+        let scope = TimelineFilter {
             timeline: Some(point.timeline.number),
             cluster_id: None,
         };
-        self.error_near(Target::Revision(point.revision), scope, cause)
+        self.error_near(RestoreTarget::Revision(point.revision), scope, cause)
     }
 }
 

@@ -36,7 +36,7 @@ pub struct Timeline {
 
 /// A position between two changes. Within a timeline, later positions compare as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct TimelinePosition {
     /// The last complete revision.
     pub revision: i64,
     /// The sequence number of the last journal event.
@@ -47,16 +47,16 @@ pub struct Position {
 
 /// A position, and a cluster time at which it was current.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Mark {
+pub struct TimedPosition {
     /// The position within the timeline.
-    pub position: Position,
+    pub position: TimelinePosition,
     /// The cluster time.
     pub time_ms: u64,
 }
 
 /// Identifies the last archived revision or event, in order to detect a cluster whose history has diverged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Witness {
+pub struct HistoryFingerprint {
     /// The revision number. For an event, this is the revision that follows the event.
     pub revision: i64,
     /// The cluster time of that revision or event.
@@ -69,11 +69,11 @@ pub struct Chunk {
     /// The timeline that contains the chunk.
     pub timeline: Timeline,
     /// The start of the chunk (exclusive).
-    pub start: Mark,
+    pub start: TimedPosition,
     /// The end of the chunk (inclusive).
-    pub end: Mark,
+    pub end: TimedPosition,
     /// The last revision or event up to `end`.
-    pub witness: Witness,
+    pub witness: HistoryFingerprint,
     /// The retention clock at `end`: the total cluster time archived so far, excluding clock jumps.
     pub clock_ms: u64,
     /// The size of the object; not part of the name.
@@ -86,7 +86,7 @@ pub struct Snapshot {
     /// The timeline that contains the snapshot.
     pub timeline: Timeline,
     /// The position and time at which the snapshot was taken.
-    pub mark: Mark,
+    pub mark: TimedPosition,
     /// The time of the snapshot's revision, or 0 if unknown. Distinguishes equal revision numbers in different
     /// timelines.
     pub written_ms: u64,
@@ -99,7 +99,7 @@ pub struct Snapshot {
 impl Chunk {
     /// The object name, which encodes all fields except the size.
     pub fn name(&self) -> String {
-        let Witness { revision, time_ms } = self.witness;
+        let HistoryFingerprint { revision, time_ms } = self.witness;
         let fields = format!(
             "{}_{}_{revision}-{time_ms}_{}",
             self.start, self.end, self.clock_ms
@@ -109,12 +109,12 @@ impl Chunk {
 
     /// Parses a name in exactly the form that [`Chunk::name`] produces.
     pub fn parse(name: &str, bytes: u64) -> Option<Self> {
-        let (timeline, mut fields) = Fields::after_timeline(name)?;
+        let (timeline, mut fields) = NameFieldParser::after_timeline(name)?;
         let chunk = Self {
             timeline,
             start: fields.mark()?,
             end: fields.mark()?,
-            witness: Witness {
+            witness: HistoryFingerprint {
                 revision: fields.decimal()?,
                 time_ms: fields.decimal()?,
             },
@@ -134,7 +134,7 @@ impl Snapshot {
 
     /// Parses a name in exactly the form that [`Snapshot::name`] produces.
     pub fn parse(name: &str, bytes: u64) -> Option<Self> {
-        let (timeline, mut fields) = Fields::after_timeline(name)?;
+        let (timeline, mut fields) = NameFieldParser::after_timeline(name)?;
         let snapshot = Self {
             timeline,
             mark: fields.mark()?,
@@ -161,7 +161,7 @@ impl Timeline {
     }
 }
 
-impl Position {
+impl TimelinePosition {
     /// The position after this revision and this journal event.
     pub fn new(revision: i64, sequence: u64) -> Self {
         Self {
@@ -182,7 +182,7 @@ impl Position {
     }
 }
 
-impl fmt::Display for Mark {
+impl fmt::Display for TimedPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { position, time_ms } = self;
         write!(
@@ -194,9 +194,9 @@ impl fmt::Display for Mark {
 }
 
 /// A parser for the numeric fields of a name.
-struct Fields<'a>(std::str::Split<'a, [char; 3]>);
+struct NameFieldParser<'a>(std::str::Split<'a, [char; 3]>);
 
-impl<'a> Fields<'a> {
+impl<'a> NameFieldParser<'a> {
     fn after_timeline(name: &'a str) -> Option<(Timeline, Self)> {
         let mut fields = Self(name.strip_prefix(NAME_PREFIX)?.split(['-', '_', '.']));
         let timeline = Timeline {
@@ -209,9 +209,9 @@ impl<'a> Fields<'a> {
         Some((timeline, fields))
     }
 
-    fn mark(&mut self) -> Option<Mark> {
-        Some(Mark {
-            position: Position {
+    fn mark(&mut self) -> Option<TimedPosition> {
+        Some(TimedPosition {
+            position: TimelinePosition {
                 revision: self.decimal()?,
                 sequence: self.decimal()?,
                 sub: self.decimal()?,

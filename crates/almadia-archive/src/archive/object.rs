@@ -6,7 +6,7 @@ use std::ops::Range;
 use almadia_client::error::CommandError;
 use bytes::Bytes;
 
-use crate::encryption::{Identities, UnlockError};
+use crate::encryption::{DecryptionError, Identities};
 use crate::location::BackupLocation;
 
 /// Plaintext size of an age encryption frame. Each frame is followed by an authentication tag.
@@ -24,13 +24,13 @@ pub(crate) enum ReadError {
     Missing,
     Damaged(String),
     /// The decryption key is missing or wrong.
-    Locked(UnlockError),
+    Locked(DecryptionError),
     /// A failure that is unrelated to the object itself.
     Failed(CommandError),
 }
 
 /// An object that is open for reading.
-pub(super) struct Object<'a> {
+pub(super) struct ObjectReader<'a> {
     place: &'a BackupLocation,
     name: String,
     fetched: FetchedParts,
@@ -58,10 +58,10 @@ impl From<String> for ReadError {
     }
 }
 
-impl From<UnlockError> for ReadError {
-    fn from(error: UnlockError) -> Self {
+impl From<DecryptionError> for ReadError {
+    fn from(error: DecryptionError) -> Self {
         match error {
-            UnlockError::InvalidHeader => Self::damaged("its age header is invalid"),
+            DecryptionError::InvalidHeader => Self::damaged("its age header is invalid"),
             error => Self::Locked(error),
         }
     }
@@ -73,7 +73,7 @@ impl ReadError {
     }
 }
 
-impl<'a> Object<'a> {
+impl<'a> ObjectReader<'a> {
     /// Opens an object by fetching its first bytes. The object is treated as encrypted if `identities` is set.
     pub(super) async fn open(
         place: &'a BackupLocation,

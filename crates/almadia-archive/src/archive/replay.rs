@@ -16,14 +16,14 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::Archive;
-use super::catalog::Point;
-use super::changes::Item;
-use super::format::Query;
+use super::catalog::RestorePoint;
+use super::changes::HistoryItem;
+use super::format::ChangeQuery;
 use super::leases::{LeaseRepair, is_placeholder};
 use super::name::Snapshot;
 use super::object::ReadError;
 use super::snapshot::VerifyingReader;
-use super::timelines::Route;
+use super::timelines::RestoreRoute;
 use crate::cannot_use;
 
 /// Size of the batches sent to the store thread. The sender blocks while a batch is queued.
@@ -33,7 +33,7 @@ const BATCH_BYTES: usize = 1 << 20;
 const VALUES_BYTES_MAX: u64 = 8 << 20;
 
 /// A batch of changes to replay. `None` marks the end of the stream.
-type Batch = Option<Vec<ReplayedChange>>;
+type ReplayBatch = Option<Vec<ReplayedChange>>;
 
 /// Describes the data that is missing from a restored state.
 #[non_exhaustive]
@@ -48,7 +48,7 @@ impl Archive {
     /// Restores into the data directory in `arguments`, which must be in `scratch`. Returns `snapshot restore` JSON.
     pub async fn restore(
         &self,
-        point: Point,
+        point: RestorePoint,
         arguments: &RestoreArguments,
         scratch: &Path,
     ) -> Result<(Value, RestoreSummary), CommandError> {
@@ -66,7 +66,10 @@ impl Archive {
         .await
     }
 
-    async fn plan_restore(&self, point: Point) -> Result<(Route, RestoreSummary), CommandError> {
+    async fn plan_restore(
+        &self,
+        point: RestorePoint,
+    ) -> Result<(RestoreRoute, RestoreSummary), CommandError> {
         let mut route = self
             .catalog()
             .stable_route(point)
@@ -86,12 +89,12 @@ impl Archive {
         ))
     }
 
-    async fn count_dropped_events(&self, route: &Route) -> Result<u64, CommandError> {
-        let (query, mut count) = (Query::events(), 0);
+    async fn count_dropped_events(&self, route: &RestoreRoute) -> Result<u64, CommandError> {
+        let (query, mut count) = (ChangeQuery::events(), 0);
         for (from, to) in route.legs.iter().filter(|(from, to)| from.sequence < to.sequence) {
             count += to.sequence - from.sequence;
             let mut events = self.changes(*from, *to, &query);
-            while let Some(Item::Event(event)) = events.next().await? {
+            while let Some(HistoryItem::Event(event)) = events.next().await? {
                 count -= u64::from(!is_placeholder(&event));
             }
         }
@@ -100,8 +103,8 @@ impl Archive {
 
     async fn replay(
         &self,
-        route: &Route,
-        point: Point,
+        route: &RestoreRoute,
+        point: RestorePoint,
         restored: &RestoreSummary,
         arguments: &RestoreArguments,
         scratch: &Path,
@@ -125,12 +128,12 @@ impl Archive {
     /// Sends the changes to the store. Succeeds if the store stops receiving, because it reports its own error.
     async fn send_changes(
         &self,
-        route: &Route,
-        point: Point,
+        route: &RestoreRoute,
+        point: RestorePoint,
         mut repair: Option<LeaseRepair>,
-        tx: mpsc::Sender<Batch>,
+        tx: mpsc::Sender<ReplayBatch>,
     ) -> Result<(), CommandError> {
-        let (query, mut batch, mut bytes) = (Query::everything(), Vec::new(), 0);
+        let (query, mut batch, mut bytes) = (ChangeQuery::everything(), Vec::new(), 0);
         for (from, to) in &route.legs {
             let mut changes = self.changes(*from, *to, &query);
             while let Some(item) = changes.next().await? {
@@ -156,7 +159,7 @@ impl Archive {
 
 /// Returns the state name, from which the restored IDs are derived together with the revision and flags. Members
 /// compare state hashes, so the name identifies the base snapshot if and only if it affects the restored state.
-fn state_name(point: Point, base: Snapshot, tables: &View, restored: &RestoreSummary) -> String {
+fn state_name(point: RestorePoint, base: Snapshot, tables: &View, restored: &RestoreSummary) -> String {
     let (timeline, start) = (point.timeline, base.mark.position);
     let mut name = format!(
         "{} {} {} {} {}",
@@ -180,11 +183,11 @@ fn state_name(point: Point, base: Snapshot, tables: &View, restored: &RestoreSum
 /// Adds an item to the batch and returns its size.
 fn add_item(
     batch: &mut Vec<ReplayedChange>,
-    item: Item,
+    item: HistoryItem,
     repair: Option<&mut LeaseRepair>,
 ) -> Result<usize, CommandError> {
     match item {
-        Item::Revision(revision) => {
+        HistoryItem::Revision(revision) => {
             if let Some(repair) = repair {
                 repair.note_revision(&revision);
             }
@@ -192,7 +195,7 @@ fn add_item(
             batch.push(replayed(revision)?);
             Ok(bytes)
         }
-        Item::Event(event) => {
+        HistoryItem::Event(event) => {
             match repair {
                 Some(repair) => batch.extend(repair.repair(&event).into_iter().map(ReplayedChange::Event)),
                 None => batch.push(ReplayedChange::Event(Bytes::copy_from_slice(&event.payload))),
@@ -221,7 +224,7 @@ fn write(
     state_name: &str,
     snapshot: disk::Archive<VerifyingReader>,
     target: &ReplayTarget,
-    mut rx: mpsc::Receiver<Batch>,
+    mut rx: mpsc::Receiver<ReplayBatch>,
 ) -> Result<Value, ReadError> {
     let batches = std::iter::from_fn(|| match rx.blocking_recv() {
         Some(batch) => Some(batch?.into_iter().map(Ok).collect()),

@@ -8,10 +8,10 @@ use almadia_proto::almadia_v1::JournalEvent;
 use bytes::Bytes;
 
 use super::Archive;
-use super::catalog::{Catalog, Interval, Point};
+use super::catalog::{Catalog, RestorableInterval, RestorePoint};
 use super::chunk::ChunkReader;
-use super::format::{Content, Query};
-use super::name::{Chunk, Position, Timeline};
+use super::format::{ChangeQuery, ChunkContent};
+use super::name::{Chunk, Timeline, TimelinePosition};
 use super::object::ReadError;
 use crate::point::{self, format_time, now_ms};
 
@@ -20,7 +20,7 @@ const CONCURRENT_MS: u64 = 5000;
 
 /// A requested point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum RestoreTarget {
     /// The newest restorable point.
     Newest,
     /// The state immediately after this revision.
@@ -31,7 +31,7 @@ pub enum Target {
 
 /// Criteria for choosing a timeline when resolving a target.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Scope {
+pub struct TimelineFilter {
     /// Restricts the search to the timeline with this number.
     pub timeline: Option<u32>,
     /// The cluster to prefer if several timelines contain the target.
@@ -40,9 +40,9 @@ pub struct Scope {
 
 /// A match for the target in one timeline.
 #[derive(Clone, Copy)]
-struct Candidate {
-    interval: Interval,
-    point: Point,
+struct CandidatePoint {
+    interval: RestorableInterval,
+    point: RestorePoint,
     /// For a revision, the time at which it was written; 0 if unknown.
     written_ms: u64,
     /// Whether this is the timeline's first point, which may include events after the revision.
@@ -51,7 +51,11 @@ struct Candidate {
 
 impl Archive {
     /// Resolves the target to a restorable point.
-    pub async fn resolve(&self, target: Target, scope: Scope) -> Result<Point, CommandError> {
+    pub async fn resolve(
+        &self,
+        target: RestoreTarget,
+        scope: TimelineFilter,
+    ) -> Result<RestorePoint, CommandError> {
         let timelines = self.catalog().timelines();
         if let Some(number) = scope
             .timeline
@@ -59,7 +63,7 @@ impl Archive {
         {
             return Err(self.error_near(target, scope, format!("{self} has no timeline {number}")));
         }
-        if target == Target::Newest {
+        if target == RestoreTarget::Newest {
             return self.newest(scope).await;
         }
         'plan: loop {
@@ -81,11 +85,14 @@ impl Archive {
     }
 
     /// Finds the same state in another timeline, if corruption has made a point unrestorable.
-    pub async fn substitute(&self, lost: Point, scope: Scope) -> Option<Point> {
+    pub async fn substitute(&self, lost: RestorePoint, scope: TimelineFilter) -> Option<RestorePoint> {
         if self.catalog().route(lost).is_some() {
             return None;
         }
-        let found = self.resolve(Target::Time(lost.time_ms), scope).await.ok()?;
+        let found = self
+            .resolve(RestoreTarget::Time(lost.time_ms), scope)
+            .await
+            .ok()?;
         let point = lost.on(found.timeline);
         self.catalog()
             .route(point)
@@ -93,12 +100,17 @@ impl Archive {
             .map(|_| point)
     }
 
-    pub(super) fn error_near(&self, target: Target, scope: Scope, cause: String) -> CommandError {
+    pub(super) fn error_near(
+        &self,
+        target: RestoreTarget,
+        scope: TimelineFilter,
+        cause: String,
+    ) -> CommandError {
         self.catalog().error_near(target, scope, cause)
     }
 
     /// Returns the newest point. Fails instead of returning an older one if a chunk is missing.
-    async fn newest(&self, scope: Scope) -> Result<Point, CommandError> {
+    async fn newest(&self, scope: TimelineFilter) -> Result<RestorePoint, CommandError> {
         let catalog = self.catalog();
         let mut intervals = catalog.intervals();
         intervals.retain(|interval| scope.allows(interval.first.timeline));
@@ -106,10 +118,10 @@ impl Archive {
         let newest = intervals
             .iter()
             .max_by_key(|one| catalog.recency(one.last.timeline));
-        let Some(&newest @ Interval { first, last, .. }) = newest else {
-            return Err(self.outside(Target::Newest, scope));
+        let Some(&newest @ RestorableInterval { first, last, .. }) = newest else {
+            return Err(self.outside(RestoreTarget::Newest, scope));
         };
-        let is_after = |after: Point| after.timeline == last.timeline && after.mark() >= last.mark();
+        let is_after = |after: RestorePoint| after.timeline == last.timeline && after.mark() >= last.mark();
         if let Some(hole) = catalog.holes().iter().find(|hole| is_after(hole.after)) {
             return Err(self.error_at(last, format!("{self}: {hole}")));
         }
@@ -120,13 +132,14 @@ impl Archive {
                 format!("{self}: every chunk of timeline {number} is missing"),
             ));
         }
-        let is_concurrent = |other: Point| {
+        let is_concurrent = |other: RestorePoint| {
             other.time_ms > first.time_ms && other.time_ms.abs_diff(last.time_ms) < CONCURRENT_MS
         };
-        let is_rival =
-            |other: &Point| other.timeline.cluster_id != last.timeline.cluster_id && is_concurrent(*other);
+        let is_rival = |other: &RestorePoint| {
+            other.timeline.cluster_id != last.timeline.cluster_id && is_concurrent(*other)
+        };
         if let Some(other) = intervals.iter().map(|other| other.last).find(is_rival) {
-            return Err(self.ambiguous(Target::Newest, other, last, ""));
+            return Err(self.ambiguous(RestoreTarget::Newest, other, last, ""));
         }
         intervals.retain(|other| {
             other.meets(&newest) && (other.last.position() >= last.position() || is_concurrent(other.last))
@@ -135,23 +148,23 @@ impl Archive {
         intervals.sort_by_key(|one| (Reverse(one.last.position()), one.last.timeline));
         let intervals = self.without_locked_copies(intervals).await;
         let ends = Vec::from_iter(intervals.iter().map(|interval| interval.last));
-        let complete = self.most_complete(Target::Newest, &ends).await?;
+        let complete = self.most_complete(RestoreTarget::Newest, &ends).await?;
         if complete.position() < ends[0].position() {
             return Err(self.ambiguous(
-                Target::Newest,
+                RestoreTarget::Newest,
                 complete,
                 ends[0],
                 ", which is later but excludes more keys",
             ));
         }
-        Ok(Point {
+        Ok(RestorePoint {
             time_ms: complete.time_ms.max(last.time_ms),
             ..complete
         })
     }
 
     /// Omits intervals that cannot be decrypted if another interval has the same history.
-    async fn without_locked_copies(&self, mut intervals: Vec<Interval>) -> Vec<Interval> {
+    async fn without_locked_copies(&self, mut intervals: Vec<RestorableInterval>) -> Vec<RestorableInterval> {
         for at in (0..intervals.len()).rev() {
             let one = intervals[at];
             if intervals.iter().any(|other| other.meets(&one)) && self.is_locked(one.first.timeline).await {
@@ -162,7 +175,11 @@ impl Archive {
     }
 
     /// Returns the first point whose archived keys are a superset of those of every other point.
-    async fn most_complete(&self, target: Target, points: &[Point]) -> Result<Point, CommandError> {
+    async fn most_complete(
+        &self,
+        target: RestoreTarget,
+        points: &[RestorePoint],
+    ) -> Result<RestorePoint, CommandError> {
         if let [only] = points {
             return Ok(*only);
         }
@@ -189,11 +206,15 @@ impl Archive {
     }
 
     /// Finds the target in an interval. The error identifies the chunk that could not be read.
-    async fn find_in(&self, interval: Interval, target: Target) -> Result<Candidate, (String, ReadError)> {
+    async fn find_in(
+        &self,
+        interval: RestorableInterval,
+        target: RestoreTarget,
+    ) -> Result<CandidatePoint, (String, ReadError)> {
         let (catalog, first) = (self.catalog(), interval.first);
-        if target == Target::Revision(first.revision) {
+        if target == RestoreTarget::Revision(first.revision) {
             let snapshot = catalog.base(first.timeline, first.position());
-            return Ok(Candidate {
+            return Ok(CandidatePoint {
                 interval,
                 point: first,
                 written_ms: snapshot.map_or(0, |snapshot| snapshot.written_ms),
@@ -202,34 +223,34 @@ impl Archive {
         }
         let chain = catalog.chain(first.timeline, first.mark());
         let chunk = chain.into_iter().find(|chunk| match target {
-            Target::Revision(revision) => chunk.end.position.revision >= revision,
-            Target::Time(time_ms) => chunk.end.time_ms > time_ms,
-            Target::Newest => false,
+            RestoreTarget::Revision(revision) => chunk.end.position.revision >= revision,
+            RestoreTarget::Time(time_ms) => chunk.end.time_ms > time_ms,
+            RestoreTarget::Newest => false,
         });
         let (mut point, mut written_ms) = (interval.last, 0);
         if let Some(chunk) = chunk {
             let read = async {
                 ChunkReader::open(self, chunk)
                     .await?
-                    .read(&Query::everything())
+                    .read(&ChangeQuery::everything())
                     .await
             };
             let content = read.await.map_err(|error| (chunk.name(), error))?;
             let position = match target {
-                Target::Revision(revision) => {
+                RestoreTarget::Revision(revision) => {
                     (written_ms, point.time_ms) = times_of_revision(&chunk, &content, revision);
                     after_revision(&chunk, &content, revision)
                 }
-                Target::Time(time_ms) => {
+                RestoreTarget::Time(time_ms) => {
                     point.time_ms = time_ms;
                     at_time(&chunk, &content, time_ms)
                 }
-                Target::Newest => point.position(),
+                RestoreTarget::Newest => point.position(),
             };
             let position = position.max(first.position());
             (point.revision, point.sequence) = (position.revision, position.sequence);
         }
-        Ok(Candidate {
+        Ok(CandidatePoint {
             interval,
             point,
             written_ms,
@@ -240,10 +261,10 @@ impl Archive {
     /// Picks a candidate. Ties go to the oldest timeline, so that adding a timeline does not change the result.
     async fn choose(
         &self,
-        target: Target,
-        scope: Scope,
-        mut candidates: Vec<Candidate>,
-    ) -> Result<Point, CommandError> {
+        target: RestoreTarget,
+        scope: TimelineFilter,
+        mut candidates: Vec<CandidatePoint>,
+    ) -> Result<RestorePoint, CommandError> {
         candidates.sort_by_key(|one| one.is_first);
         let Some((best, others)) = candidates.split_first() else {
             return Err(self.outside(target, scope));
@@ -257,7 +278,13 @@ impl Archive {
         self.most_complete(target, &points).await
     }
 
-    fn ambiguous(&self, target: Target, one: Point, other: Point, difference: &str) -> CommandError {
+    fn ambiguous(
+        &self,
+        target: RestoreTarget,
+        one: RestorePoint,
+        other: RestorePoint,
+        difference: &str,
+    ) -> CommandError {
         let [one, other] = [one, other].map(|point| {
             let timeline = point.timeline;
             format!(
@@ -271,13 +298,13 @@ impl Archive {
     }
 
     /// The error for a target that no interval contains.
-    pub(super) fn outside(&self, target: Target, scope: Scope) -> CommandError {
+    pub(super) fn outside(&self, target: RestoreTarget, scope: TimelineFilter) -> CommandError {
         let catalog = self.catalog();
         let mut intervals = catalog.intervals();
         intervals.retain(|interval| scope.allows(interval.first.timeline));
-        let is_needed = |after: Point| {
+        let is_needed = |after: RestorePoint| {
             let head = catalog.head(after.timeline);
-            let end = head.map_or(after, |head| Point::at(after.timeline, head.end));
+            let end = head.map_or(after, |head| RestorePoint::at(after.timeline, head.end));
             scope.allows(after.timeline) && target.offset(after) < 0 && target.offset(end) >= 0
         };
         let lasts = intervals.iter().map(|interval| interval.last);
@@ -305,7 +332,7 @@ impl Archive {
 
 impl Catalog {
     /// Returns the interval endpoint closest to the target, preferring intervals within `scope`.
-    pub fn nearest(&self, target: Target, scope: Scope) -> Option<Point> {
+    pub fn nearest(&self, target: RestoreTarget, scope: TimelineFilter) -> Option<RestorePoint> {
         let intervals = self.intervals().into_iter();
         let points = intervals.flat_map(|interval| [interval.last, interval.first]);
         points.min_by_key(|point| {
@@ -319,7 +346,7 @@ impl Catalog {
     }
 
     /// Builds an error that reports the cause and the nearest restorable point.
-    pub fn error_near(&self, target: Target, scope: Scope, cause: String) -> CommandError {
+    pub fn error_near(&self, target: RestoreTarget, scope: TimelineFilter, cause: String) -> CommandError {
         CommandError::failed(match self.nearest(target, scope) {
             Some(point) if self.timelines().len() > 1 => format!(
                 "{cause}; the nearest restorable point is {point} in timeline {}",
@@ -331,9 +358,9 @@ impl Catalog {
     }
 }
 
-impl Target {
+impl RestoreTarget {
     /// Returns the signed distance from the target to the point, in revisions or milliseconds.
-    fn offset(self, point: Point) -> i128 {
+    fn offset(self, point: RestorePoint) -> i128 {
         match self {
             Self::Newest => 0,
             Self::Revision(revision) => i128::from(point.revision) - i128::from(revision),
@@ -341,22 +368,22 @@ impl Target {
         }
     }
 
-    fn is_in(self, interval: &Interval) -> bool {
+    fn is_in(self, interval: &RestorableInterval) -> bool {
         self.offset(interval.first) <= 0 && self.offset(interval.last) >= 0
     }
 }
 
-impl From<point::Target> for Target {
+impl From<point::RequestedPoint> for RestoreTarget {
     /// Resolves an age against the local clock.
-    fn from(target: point::Target) -> Self {
+    fn from(target: point::RequestedPoint) -> Self {
         match target {
-            point::Target::Revision(revision) => Self::Revision(revision),
+            point::RequestedPoint::Revision(revision) => Self::Revision(revision),
             _ => Self::Time(target.time_ms(now_ms()).unwrap_or(0)),
         }
     }
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for RestoreTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Newest => f.write_str("the newest point"),
@@ -366,7 +393,7 @@ impl fmt::Display for Target {
     }
 }
 
-impl Scope {
+impl TimelineFilter {
     /// Whether the timeline may be used.
     pub fn allows(self, timeline: Timeline) -> bool {
         self.timeline.is_none_or(|number| number == timeline.number)
@@ -380,9 +407,9 @@ impl Scope {
     }
 }
 
-impl Candidate {
+impl CandidatePoint {
     /// Whether both share a history: one was restored from the other's state, or only their settings differ.
-    fn is_same_history(&self, other: &Self, target: Target) -> bool {
+    fn is_same_history(&self, other: &Self, target: RestoreTarget) -> bool {
         let (one, two) = (self.point.timeline, other.point.timeline);
         if self.written_ms != 0 && other.written_ms != 0 {
             return self.written_ms == other.written_ms;
@@ -392,7 +419,7 @@ impl Candidate {
             return one.is_related(two.cluster_id, two.lineage);
         }
         // Inside two timelines, an equal number of a revision without a time proves nothing.
-        let is_comparable = self.is_first || other.is_first || matches!(target, Target::Time(_));
+        let is_comparable = self.is_first || other.is_first || matches!(target, RestoreTarget::Time(_));
         self.interval.meets(&other.interval)
             || (is_comparable
                 && one.cluster_id == two.cluster_id
@@ -401,7 +428,7 @@ impl Candidate {
 }
 
 /// The position right after a revision that ends in this chunk.
-fn after_revision(chunk: &Chunk, content: &Content, revision: i64) -> Position {
+fn after_revision(chunk: &Chunk, content: &ChunkContent, revision: i64) -> TimelinePosition {
     // The revocation of a lease and the deletion of its keys are one change.
     let made_revision = |event: &JournalEvent| {
         almadia_store::JournalEvent::decode(event.payload.clone()).is_some_and(|event| event.made_revision)
@@ -409,14 +436,14 @@ fn after_revision(chunk: &Chunk, content: &Content, revision: i64) -> Position {
     let mut events = content.events.iter();
     let last = events
         .rfind(|event| event.revision < revision || (event.revision == revision && made_revision(event)));
-    Position::new(
+    TimelinePosition::new(
         revision,
         last.map_or(chunk.start.position.sequence, |event| event.sequence),
     )
 }
 
 /// Returns a revision's timestamp (0 if not in the chunk), and the latest known timestamp up to that revision.
-fn times_of_revision(chunk: &Chunk, content: &Content, revision: i64) -> (u64, u64) {
+fn times_of_revision(chunk: &Chunk, content: &ChunkContent, revision: i64) -> (u64, u64) {
     let mut changes = content.changes.iter().map(|(_, change)| change);
     match changes.rfind(|change| change.revision <= revision && change.time_ms != 0) {
         Some(change) if change.revision == revision => (change.time_ms, change.time_ms),
@@ -426,13 +453,13 @@ fn times_of_revision(chunk: &Chunk, content: &Content, revision: i64) -> (u64, u
 }
 
 /// Returns the position just before the chunk's first change or event that is newer than `time_ms`.
-fn at_time(chunk: &Chunk, content: &Content, time_ms: u64) -> Position {
+fn at_time(chunk: &Chunk, content: &ChunkContent, time_ms: u64) -> TimelinePosition {
     let mut changes = content.changes.iter().map(|(_, change)| change);
     let later = changes.find(|change| change.time_ms > time_ms);
     let revision = later.map_or(chunk.end.position.revision, |change| change.revision - 1);
     let mut events = content.events.iter();
     match events.find(|event| event.time_ms > time_ms || event.revision > revision) {
-        Some(event) => Position::new(revision.min(event.revision), event.sequence - 1),
-        None => Position::new(revision, chunk.end.position.sequence),
+        Some(event) => TimelinePosition::new(revision.min(event.revision), event.sequence - 1),
+        None => TimelinePosition::new(revision, chunk.end.position.sequence),
     }
 }

@@ -11,12 +11,12 @@ use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use prost::Message;
 
 use super::Archive;
-use super::catalog::Point;
-use super::changes::Item;
-use super::format::Query;
+use super::catalog::RestorePoint;
+use super::changes::HistoryItem;
+use super::format::ChangeQuery;
 use super::name::Snapshot;
 use super::object::ReadError;
-use super::timelines::Route;
+use super::timelines::RestoreRoute;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -32,11 +32,11 @@ impl Archive {
     /// state at that point, and deletions have version 0. On corruption, iteration restarts from an older snapshot.
     pub async fn visit_versions(
         &self,
-        at: Point,
+        at: RestorePoint,
         ranges: &[KeyRange],
         visit: &mut dyn FnMut(KeyValue) -> Result<(), CommandError>,
     ) -> Result<(), CommandError> {
-        let query = Query {
+        let query = ChangeQuery {
             ranges: ranges.to_vec(),
             events: false,
         };
@@ -57,8 +57,8 @@ impl Archive {
 
     async fn visit_route(
         &self,
-        route: &Route,
-        query: &Query,
+        route: &RestoreRoute,
+        query: &ChangeQuery,
         visit: &mut dyn FnMut(KeyValue) -> Result<(), CommandError>,
     ) -> Result<(), ReadError> {
         for record in self
@@ -74,7 +74,7 @@ impl Archive {
         for (from, to) in &route.legs {
             let mut changes = self.changes(*from, *to, query);
             while let Some(item) = changes.next().await? {
-                if let Item::Revision(revision) = item {
+                if let HistoryItem::Revision(revision) = item {
                     let mut pairs = revision.changes.into_iter().filter_map(|change| change.kv);
                     pairs.try_for_each(&mut *visit)?;
                 }

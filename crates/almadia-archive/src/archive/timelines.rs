@@ -1,11 +1,11 @@
 //! Derives timeline relationships and restore routes from object names.
 
-use super::catalog::{Catalog, Interval, Point};
+use super::catalog::{Catalog, RestorableInterval, RestorePoint};
 use super::name::{Chunk, Snapshot, Timeline};
 
 /// The relationship of an interval to the preceding intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Transition {
+pub enum IntervalTransition {
     /// No interval precedes this one.
     First,
     /// The same history, archived with different excluded prefixes or recipients.
@@ -22,15 +22,15 @@ pub enum Transition {
 
 /// A base snapshot and the changes to replay on top of it to reach a point.
 #[derive(Debug)]
-pub(super) struct Route {
+pub(super) struct RestoreRoute {
     pub base: Snapshot,
     /// The start and end of the changes to replay from each timeline.
-    pub legs: Vec<(Point, Point)>,
+    pub legs: Vec<(RestorePoint, RestorePoint)>,
 }
 
 impl Catalog {
     /// Returns the point in an earlier timeline from which this one continues after a settings change.
-    pub(super) fn predecessor(&self, timeline: Timeline) -> Option<Point> {
+    pub(super) fn predecessor(&self, timeline: Timeline) -> Option<RestorePoint> {
         let start = self.chunks_of(timeline).first()?.start;
         let has_start = |chunk: &&Chunk| {
             chunk.timeline.number < timeline.number
@@ -39,13 +39,13 @@ impl Catalog {
                 && (chunk.start.time_ms..=chunk.end.time_ms).contains(&start.time_ms)
         };
         let chunk = self.chunks.iter().rfind(has_start)?;
-        (start.position.sub == 0).then(|| Point::at(chunk.timeline, start))
+        (start.position.sub == 0).then(|| RestorePoint::at(chunk.timeline, start))
     }
 
     /// Returns the shortest route to a point. It starts in the predecessor if the point precedes the first snapshot.
-    pub(super) fn route(&self, to: Point) -> Option<Route> {
+    pub(super) fn route(&self, to: RestorePoint) -> Option<RestoreRoute> {
         if let Some(base) = self.base(to.timeline, to.position()) {
-            return Some(Route::direct(base, to));
+            return Some(RestoreRoute::direct(base, to));
         }
         let start = self
             .predecessor(to.timeline)
@@ -57,7 +57,7 @@ impl Catalog {
     }
 
     /// Returns a route that does not change when more snapshots are taken at `to`, as happens on an idle cluster.
-    pub(super) fn stable_route(&self, to: Point) -> Option<Route> {
+    pub(super) fn stable_route(&self, to: RestorePoint) -> Option<RestoreRoute> {
         let (snapshots, position) = (self.snapshots_of(to.timeline), to.position());
         let (earlier, later) =
             snapshots.split_at(snapshots.partition_point(|one| one.mark.position < position));
@@ -65,15 +65,15 @@ impl Catalog {
             .last()
             .filter(|one| self.path(to.timeline, one.mark.position, position).is_some());
         match before.or(later.first().filter(|one| one.mark.position == position)) {
-            Some(base) => Some(Route::direct(*base, to)),
+            Some(base) => Some(RestoreRoute::direct(*base, to)),
             None => self.route(to),
         }
     }
 }
 
-impl Route {
-    fn direct(base: Snapshot, to: Point) -> Self {
-        let legs = vec![(Point::at(base.timeline, base.mark), to)];
+impl RestoreRoute {
+    fn direct(base: Snapshot, to: RestorePoint) -> Self {
+        let legs = vec![(RestorePoint::at(base.timeline, base.mark), to)];
         Self { base, legs }
     }
 }
@@ -86,21 +86,22 @@ impl Timeline {
     }
 }
 
-impl Interval {
+impl RestorableInterval {
     /// Whether jobs with different settings have archived a common point. Equal positions alone are not sufficient: a
     /// cluster that was rolled back repeats them at later times.
     pub(super) fn meets(&self, other: &Self) -> bool {
-        let reaches =
-            |last: Point, first: Point| last.position() >= first.position() && last.time_ms >= first.time_ms;
+        let reaches = |last: RestorePoint, first: RestorePoint| {
+            last.position() >= first.position() && last.time_ms >= first.time_ms
+        };
         self.first.timeline.differs_in_settings(other.first.timeline)
             && reaches(self.last, other.first)
             && reaches(other.last, self.first)
     }
 }
 
-impl Transition {
+impl IntervalTransition {
     /// Returns the transition into each interval. The intervals must be ordered as by [`Catalog::intervals`].
-    pub fn of_each(intervals: &[Interval]) -> Vec<Self> {
+    pub fn of_each(intervals: &[RestorableInterval]) -> Vec<Self> {
         let mut branch_start = 0;
         let transition = |(at, interval)| {
             let transition = Self::after(&intervals[branch_start..at], interval);
@@ -117,9 +118,9 @@ impl Transition {
         !matches!(self, Self::Settings | Self::Gap)
     }
 
-    fn after(branch: &[Interval], next: &Interval) -> Self {
+    fn after(branch: &[RestorableInterval], next: &RestorableInterval) -> Self {
         let timeline = next.first.timeline;
-        let is_repeated = |earlier: &Interval| {
+        let is_repeated = |earlier: &RestorableInterval| {
             earlier.last.position() > next.first.position()
                 && (earlier.first.timeline.settings == timeline.settings
                     || earlier.first.time_ms <= next.last.time_ms)

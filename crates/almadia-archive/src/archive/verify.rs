@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use almadia_client::error::CommandError;
 
 use super::Archive;
-use super::catalog::Point;
+use super::catalog::RestorePoint;
 use super::chunk::ChunkReader;
-use super::format::Query;
+use super::format::ChangeQuery;
 use super::name::{Chunk, Snapshot, Timeline};
 use super::object::ReadError;
-use super::resolve::{Scope, Target};
+use super::resolve::{RestoreTarget, TimelineFilter};
 
 impl Archive {
     /// Verifies all objects and returns their count and any warnings. The error describes the first failure.
@@ -26,14 +26,14 @@ impl Archive {
                 }
                 let outcome = self.verify_chunk(*chunk, &mut awaiting).await;
                 if self.note(chunk.name(), outcome, &mut verified).await? {
-                    first_damaged = Some(Point::at(chunk.timeline, chunk.start));
+                    first_damaged = Some(RestorePoint::at(chunk.timeline, chunk.start));
                 }
             }
         }
         for snapshot in &self.catalog().snapshots {
             let outcome = self.verify_snapshot(*snapshot).await;
             if self.note(snapshot.name(), outcome, &mut verified).await? {
-                first_damaged.get_or_insert(Point::at(snapshot.timeline, snapshot.mark));
+                first_damaged.get_or_insert(RestorePoint::at(snapshot.timeline, snapshot.mark));
             }
         }
         self.check_verified(first_damaged)?;
@@ -44,7 +44,7 @@ impl Archive {
     async fn verify_chunk(&self, chunk: Chunk, awaiting: &mut BTreeSet<Chunk>) -> Result<(), ReadError> {
         let reader = ChunkReader::open(self, chunk).await?;
         awaiting.extend(reader.awaits_snapshot().then_some(chunk));
-        reader.read(&Query::everything()).await.map(drop)
+        reader.read(&ChangeQuery::everything()).await.map(drop)
     }
 
     async fn verify_snapshot(&self, snapshot: Snapshot) -> Result<(), ReadError> {
@@ -67,7 +67,7 @@ impl Archive {
         Ok(is_damaged)
     }
 
-    fn check_verified(&self, first_damaged: Option<Point>) -> Result<(), CommandError> {
+    fn check_verified(&self, first_damaged: Option<RestorePoint>) -> Result<(), CommandError> {
         if let [damage, others @ ..] = &self.damages()[..] {
             let cause = match others.len() {
                 0 => damage.clone(),
@@ -75,12 +75,12 @@ impl Archive {
             };
             return Err(match first_damaged {
                 Some(point) => self.error_at(point, cause),
-                None => self.error_near(Target::Newest, Scope::default(), cause),
+                None => self.error_near(RestoreTarget::Newest, TimelineFilter::default(), cause),
             });
         }
         self.check_complete()?;
         match self.unfinished() {
-            Some(cause) => Err(self.error_near(Target::Newest, Scope::default(), cause)),
+            Some(cause) => Err(self.error_near(RestoreTarget::Newest, TimelineFilter::default(), cause)),
             None => Ok(()),
         }
     }
@@ -101,11 +101,11 @@ impl Archive {
                     "{self}: the snapshot of timeline {number} is missing; copy it back, or delete the \
                          timeline's objects (t{number:04}-*)"
                 );
-                return Err(self.error_at(Point::at(timeline, end), cause));
+                return Err(self.error_at(RestorePoint::at(timeline, end), cause));
             }
             (Some(end), Some(first)) if end.position < first.mark.position => warnings.push(format!(
                 "{self}: the snapshot for the changes of timeline {number} before {} is missing, or has expired",
-                Point::at(timeline, first.mark)
+                RestorePoint::at(timeline, first.mark)
             )),
             _ => warnings.extend(self.incompleteness(timeline)),
         }

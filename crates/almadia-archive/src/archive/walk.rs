@@ -9,17 +9,17 @@ use std::rc::Rc;
 use almadia_client::error::CommandError;
 
 use super::Archive;
-use super::catalog::{Catalog, Hole, Interval, Point};
-use super::changes::{Changes, Item};
-use super::format::Query;
+use super::catalog::{Catalog, RestorableInterval, RestorePoint, TimelineGap};
+use super::changes::{ChangeReader, HistoryItem};
+use super::format::ChangeQuery;
 use super::name::Timeline;
-use super::resolve::{Scope, Target};
-use super::timelines::Transition;
+use super::resolve::{RestoreTarget, TimelineFilter};
+use super::timelines::IntervalTransition;
 use crate::key_range::overlaps;
 
 /// The requested range of history. A walk may also return items outside it.
 #[derive(Clone, Debug)]
-pub struct Window {
+pub struct HistoryWindow {
     /// The bounds on the revision.
     pub revisions: RangeInclusive<i64>,
     /// The bounds on the cluster time.
@@ -30,9 +30,9 @@ pub struct Window {
 #[derive(Debug)]
 pub enum WalkItem {
     /// Starts a contiguous run of items after this point.
-    Start(Point),
+    Start(RestorePoint),
     /// A revision or an event.
-    Item(Item),
+    Item(HistoryItem),
     /// A notice that a new history branch begins.
     Branch(String),
     /// A notice about changes that cannot be read.
@@ -40,10 +40,10 @@ pub enum WalkItem {
 }
 
 /// An iterator over the changes of several timelines.
-pub struct Walk<'a> {
+pub struct HistoryWalker<'a> {
     archive: &'a Archive,
-    query: &'a Query,
-    window: Window,
+    query: &'a ChangeQuery,
+    window: HistoryWindow,
     /// The catalog before any corruption was found.
     listed: Rc<Catalog>,
     /// The catalog from which the current span was chosen.
@@ -52,9 +52,9 @@ pub struct Walk<'a> {
     /// The current branch and the later ones. Where timelines overlap, the one with the lowest rank is read.
     branches: VecDeque<(Option<String>, BTreeMap<Timeline, usize>)>,
     /// The read position in the current branch.
-    reached: Option<Point>,
+    reached: Option<RestorePoint>,
     /// The open change stream starting at `reached`, and the point from which to resume when it ends.
-    reading: Option<(Changes<'a>, Point)>,
+    reading: Option<(ChangeReader<'a>, RestorePoint)>,
     pending: VecDeque<WalkItem>,
 }
 
@@ -63,16 +63,16 @@ impl Archive {
     pub async fn walk<'a>(
         &'a self,
         is_wanted: impl Fn(Timeline) -> bool,
-        window: Window,
-        query: &'a Query,
-    ) -> Result<Walk<'a>, CommandError> {
+        window: HistoryWindow,
+        query: &'a ChangeQuery,
+    ) -> Result<HistoryWalker<'a>, CommandError> {
         let (listed, mut intervals) = (self.catalog(), self.intervals());
         intervals.retain(|interval| is_wanted(interval.first.timeline));
         if intervals.is_empty() {
-            return Err(self.outside(Target::Newest, Scope::default()));
+            return Err(self.outside(RestoreTarget::Newest, TimelineFilter::default()));
         }
         let mut branches = VecDeque::new();
-        for (interval, transition) in intervals.iter().zip(Transition::of_each(&intervals)) {
+        for (interval, transition) in intervals.iter().zip(IntervalTransition::of_each(&intervals)) {
             if transition.starts_branch() {
                 branches.push_back((window.branch_notice(transition, interval.first), BTreeMap::new()));
             }
@@ -92,7 +92,7 @@ impl Archive {
                     .is_some_and(|(first, last)| window.overlaps(first, last))
         };
         let missed = listed.timelines().into_iter().filter(is_missed);
-        Ok(Walk {
+        Ok(HistoryWalker {
             pending: missed
                 .filter_map(|timeline| self.incompleteness(timeline))
                 .map(WalkItem::Missing)
@@ -110,7 +110,7 @@ impl Archive {
     }
 
     /// Ranks a timeline by the number of its excluded prefixes that overlap the query. Lower ranks are preferred.
-    async fn rank(&self, timeline: Timeline, query: &Query) -> Result<usize, CommandError> {
+    async fn rank(&self, timeline: Timeline, query: &ChangeQuery) -> Result<usize, CommandError> {
         if self.is_locked(timeline).await {
             return Ok(usize::MAX);
         }
@@ -121,7 +121,7 @@ impl Archive {
     }
 }
 
-impl Walk<'_> {
+impl HistoryWalker<'_> {
     /// Returns the next item, or `None` at the end of the walk.
     pub async fn next(&mut self) -> Result<Option<WalkItem>, CommandError> {
         while self.pending.is_empty() && !self.branches.is_empty() {
@@ -149,9 +149,13 @@ impl Walk<'_> {
             return Ok(());
         };
         match &item {
-            Item::Revision(part) if part.is_partial => {}
-            Item::Revision(part) => (reached.revision, reached.time_ms) = (part.revision, part.time_ms),
-            Item::Event(event) => (reached.revision, reached.sequence) = (event.revision, event.sequence),
+            HistoryItem::Revision(part) if part.is_partial => {}
+            HistoryItem::Revision(part) => {
+                (reached.revision, reached.time_ms) = (part.revision, part.time_ms)
+            }
+            HistoryItem::Event(event) => {
+                (reached.revision, reached.sequence) = (event.revision, event.sequence)
+            }
         }
         self.pending.push_back(WalkItem::Item(item));
         Ok(())
@@ -195,18 +199,22 @@ impl Walk<'_> {
     }
 
     /// Returns a notice about the unreadable changes between two points, if any of them were requested.
-    fn missing(&self, after: Point, until: Point) -> Option<String> {
+    fn missing(&self, after: RestorePoint, until: RestorePoint) -> Option<String> {
         let is_wanted = self.window.overlaps(after, until) && self.window.begins_before(until);
         (is_wanted && after.position() < until.position()).then(|| match self.archive.damage() {
             _ if after.timeline != until.timeline => format!("the archive has a gap from {after} to {until}"),
             Some(damage) => format!("the archive has a gap from {after} to {until}: {damage}"),
-            None => Hole { after, until }.to_string(),
+            None => TimelineGap { after, until }.to_string(),
         })
     }
 
     /// Clips a span to the window. The start is exclusive and the end is inclusive.
-    async fn narrow(&self, first: Point, last: Point) -> Result<(Point, Point), CommandError> {
-        let scope = Scope {
+    async fn narrow(
+        &self,
+        first: RestorePoint,
+        last: RestorePoint,
+    ) -> Result<(RestorePoint, RestorePoint), CommandError> {
+        let scope = TimelineFilter {
             timeline: Some(first.timeline.number),
             cluster_id: Some(first.timeline.cluster_id),
         };
@@ -215,25 +223,25 @@ impl Walk<'_> {
             let point = std::cmp::max_by_key(first, point, |point| point.position());
             Ok::<_, CommandError>(std::cmp::min_by_key(point, last, |point| point.position()))
         };
-        let (mut from, mut to, Window { revisions, times_ms }) = (first, last, &self.window);
+        let (mut from, mut to, HistoryWindow { revisions, times_ms }) = (first, last, &self.window);
         if *times_ms.start() > from.time_ms {
-            from = resolve(Target::Time(times_ms.start() - 1)).await?;
+            from = resolve(RestoreTarget::Time(times_ms.start() - 1)).await?;
         }
         if *times_ms.end() < to.time_ms {
-            to = resolve(Target::Time(*times_ms.end())).await?;
+            to = resolve(RestoreTarget::Time(*times_ms.end())).await?;
         }
         if (from.revision + 2..=to.revision).contains(revisions.start()) {
-            from = resolve(Target::Revision(revisions.start() - 1)).await?;
+            from = resolve(RestoreTarget::Revision(revisions.start() - 1)).await?;
         }
         // Events that follow the last revision carry its number, and are wanted too.
         if (from.revision..to.revision - 1).contains(revisions.end()) {
-            to = resolve(Target::Revision(revisions.end() + 1)).await?;
+            to = resolve(RestoreTarget::Revision(revisions.end() + 1)).await?;
         }
         Ok((from, to))
     }
 }
 
-impl Window {
+impl HistoryWindow {
     /// Selects everything starting at this time.
     pub fn since(time_ms: u64) -> Self {
         Self {
@@ -243,27 +251,27 @@ impl Window {
     }
 
     /// Whether the point is after the window.
-    pub fn ends_before(&self, point: Point) -> bool {
+    pub fn ends_before(&self, point: RestorePoint) -> bool {
         *self.times_ms.end() < point.time_ms || *self.revisions.end() < point.revision
     }
 
-    fn begins_before(&self, point: Point) -> bool {
+    fn begins_before(&self, point: RestorePoint) -> bool {
         *self.times_ms.start() < point.time_ms.max(1) && *self.revisions.start() <= point.revision
     }
 
-    fn overlaps(&self, first: Point, last: Point) -> bool {
+    fn overlaps(&self, first: RestorePoint, last: RestorePoint) -> bool {
         !self.ends_before(first)
             && *self.times_ms.start() <= last.time_ms
             && *self.revisions.start() <= last.revision
     }
 
-    fn branch_notice(&self, transition: Transition, first: Point) -> Option<String> {
+    fn branch_notice(&self, transition: IntervalTransition, first: RestorePoint) -> Option<String> {
         let what = match transition {
-            Transition::First => {
+            IntervalTransition::First => {
                 return (first.revision > 1 && self.begins_before(first))
                     .then(|| format!("the archive begins after {first}"));
             }
-            Transition::Rollback => {
+            IntervalTransition::Rollback => {
                 "repeats revision numbers, as after a rollback of the cluster's disks".to_owned()
             }
             _ => format!("is of another cluster ({:x})", first.timeline.cluster_id),
@@ -276,20 +284,22 @@ impl Window {
 
 /// Returns the next restorable span of one timeline after `reached`, ending where a lower-ranked timeline begins.
 fn next_span(
-    intervals: &[Interval],
+    intervals: &[RestorableInterval],
     ranks: &BTreeMap<Timeline, usize>,
-    reached: Option<Point>,
-) -> Option<(Point, Point)> {
-    let rests = intervals.iter().filter_map(|&Interval { first, last, .. }| {
-        let rank = ranks.get(&first.timeline)?;
-        match reached {
-            Some(reached) if reached.position() >= last.position() => None,
-            Some(reached) if reached.position() > first.position() => {
-                Some((rank, reached.on(first.timeline), last))
+    reached: Option<RestorePoint>,
+) -> Option<(RestorePoint, RestorePoint)> {
+    let rests = intervals
+        .iter()
+        .filter_map(|&RestorableInterval { first, last, .. }| {
+            let rank = ranks.get(&first.timeline)?;
+            match reached {
+                Some(reached) if reached.position() >= last.position() => None,
+                Some(reached) if reached.position() > first.position() => {
+                    Some((rank, reached.on(first.timeline), last))
+                }
+                _ => Some((rank, first, last)),
             }
-            _ => Some((rank, first, last)),
-        }
-    });
+        });
     let (rank, first, last) = rests
         .clone()
         .min_by_key(|(rank, first, _)| (first.position(), **rank))?;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use almadia_archive::archive::{Mark, placeholder};
+use almadia_archive::archive::{TimedPosition, placeholder};
 use almadia_proto::almadia_v1::{ChangesResponse, EventKind, HistoryPosition, JournalEvent};
 use almadia_proto::message;
 
@@ -22,7 +22,7 @@ pub(super) struct EventBacklog {
 impl EventBacklog {
     /// Returns `None` if events other than lease and compaction events may have been dropped. Those are dropped oldest
     /// first, so none is missing if the journal retains one at or before the next sequence number.
-    pub(super) fn after(end: Mark, mut journal: Vec<JournalEvent>) -> Option<Self> {
+    pub(super) fn after(end: TimedPosition, mut journal: Vec<JournalEvent>) -> Option<Self> {
         let sequence = end.position.sequence + 1;
         let is_audited =
             |event: &&JournalEvent| !matches!(event.kind(), EventKind::Lease | EventKind::Compaction);
@@ -78,7 +78,7 @@ impl EventBacklog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use almadia_archive::archive::{Position, is_placeholder};
+    use almadia_archive::archive::{TimelinePosition, is_placeholder};
     use almadia_proto::almadia_v1::RevisionChanges;
 
     fn backlog(journal: &[(u64, i64, EventKind)]) -> Option<EventBacklog> {
@@ -90,8 +90,8 @@ mod tests {
                 payload: "kept".into(),
             })
         };
-        let end = Mark {
-            position: Position::new(4, 2),
+        let end = TimedPosition {
+            position: TimelinePosition::new(4, 2),
             time_ms: 40,
         };
         EventBacklog::after(end, journal.iter().map(event).collect())

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use almadia_archive::archive::{Mark, Records, Witness, is_placeholder};
+use almadia_archive::archive::{EncodedRecords, HistoryFingerprint, TimedPosition, is_placeholder};
 use almadia_client::error::CommandError;
 use almadia_pacing::Backoff;
 use almadia_proto::almadia_v1::{ChangesResponse, EventKind, HistoryPosition};
@@ -12,9 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 
 use super::backlog::EventBacklog;
-use super::monitor::Operation;
+use super::monitor::MonitoredOperation;
 use super::source::{SourceError, advance};
-use super::{Job, Progress, RETRY_PAUSE};
+use super::{FollowJob, RETRY_PAUSE, TimelineProgress};
 
 /// Queue size at which the feed stops reading. The cluster retains the changes until it compacts them.
 const QUEUE_BYTES_MAX: usize = 12 << 20;
@@ -28,32 +28,32 @@ const STALL_MAX: Duration = Duration::from_secs(24);
 const CLOCK_STEP_MAX_MS: u64 = 5000;
 
 /// The changes of one response.
-pub(super) struct Batch {
-    pub records: Records,
+pub(super) struct ChangeBatch {
+    pub records: EncodedRecords,
     /// Memory used by `records`.
     pub bytes: usize,
-    pub end: Mark,
-    pub witness: Witness,
+    pub end: TimedPosition,
+    pub witness: HistoryFingerprint,
     pub clock_step_ms: u64,
 }
 
 /// A queue of batches, each holding a semaphore permit for its memory.
-pub(super) type Queue = mpsc::UnboundedReceiver<(Batch, OwnedSemaphorePermit)>;
+pub(super) type BatchReceiver = mpsc::UnboundedReceiver<(ChangeBatch, OwnedSemaphorePermit)>;
 
-pub(super) struct Feed<'a> {
-    job: &'a Job<'a>,
-    progress: &'a Progress,
+pub(super) struct ChangeFeed<'a> {
+    job: &'a FollowJob<'a>,
+    progress: &'a TimelineProgress,
     cluster_id: u64,
     /// The mark up to which all changes have been queued.
-    end: Mark,
-    witness: Witness,
-    tx: mpsc::UnboundedSender<(Batch, OwnedSemaphorePermit)>,
+    end: TimedPosition,
+    witness: HistoryFingerprint,
+    tx: mpsc::UnboundedSender<(ChangeBatch, OwnedSemaphorePermit)>,
     space: Arc<Semaphore>,
 }
 
-impl<'a> Feed<'a> {
+impl<'a> ChangeFeed<'a> {
     /// Creates a feed that starts after the last stored chunk.
-    pub(super) fn after(job: &'a Job<'a>, progress: &'a Progress) -> (Self, Queue) {
+    pub(super) fn after(job: &'a FollowJob<'a>, progress: &'a TimelineProgress) -> (Self, BatchReceiver) {
         let head = *progress.stored.borrow();
         let (tx, rx) = mpsc::unbounded_channel();
         let feed = Self {
@@ -76,7 +76,9 @@ impl<'a> Feed<'a> {
             match self.read(true, stall_max.advance()).await {
                 Ok(()) => {}
                 Err(SourceError::Discontinued(reason)) => return reason,
-                Err(SourceError::Failed(error)) => self.job.monitor.note_failure(Operation::Read, &error),
+                Err(SourceError::Failed(error)) => {
+                    self.job.monitor.note_failure(MonitoredOperation::Read, &error)
+                }
             }
             self.job.source.switch_member();
             if self.end > before {
@@ -150,7 +152,7 @@ impl<'a> Feed<'a> {
             }
             if has_advanced {
                 advanced_at = Instant::now();
-                self.job.monitor.note_success(Operation::Read);
+                self.job.monitor.note_success(MonitoredOperation::Read);
             } else if advanced_at.elapsed() > stall_max {
                 return Err(CommandError::failed("the member's history no longer advances").into());
             }
@@ -160,9 +162,9 @@ impl<'a> Feed<'a> {
 
     async fn enqueue(&mut self, mut response: ChangesResponse) -> Result<(), SourceError> {
         let has_import = cut_at_import(&mut response, self.end);
-        let batch = Batch::of(response, self.end, self.witness);
+        let batch = ChangeBatch::of(response, self.end, self.witness);
         // A larger batch waits until the queue is empty.
-        let share = (size_of::<Batch>() + batch.bytes).min(QUEUE_BYTES_MAX) as u32;
+        let share = (size_of::<ChangeBatch>() + batch.bytes).min(QUEUE_BYTES_MAX) as u32;
         let permit = Arc::clone(&self.space).acquire_many_owned(share).await;
         (self.end, self.witness) = (batch.end, batch.witness);
         // The writer receives until the feed is dropped.
@@ -178,10 +180,10 @@ impl<'a> Feed<'a> {
     }
 }
 
-impl Batch {
+impl ChangeBatch {
     /// Builds a batch from the part of a response after `start`.
-    fn of(response: ChangesResponse, start: Mark, mut witness: Witness) -> Self {
-        let (mut end, mut records) = (start, Records::default());
+    fn of(response: ChangesResponse, start: TimedPosition, mut witness: HistoryFingerprint) -> Self {
+        let (mut end, mut records) = (start, EncodedRecords::default());
         advance(&mut end, &mut witness, &response);
         for mut revision in response.revisions {
             let number = revision.revision;
@@ -202,7 +204,7 @@ impl Batch {
 }
 
 /// Truncates a response before the first import, which cannot be replayed. Returns true if an import was found.
-fn cut_at_import(response: &mut ChangesResponse, start: Mark) -> bool {
+fn cut_at_import(response: &mut ChangesResponse, start: TimedPosition) -> bool {
     let is_import = |event: &almadia_proto::almadia_v1::JournalEvent| event.kind() == EventKind::Import;
     let Some(at) = response.events.iter().position(is_import) else {
         return false;
@@ -222,7 +224,7 @@ fn cut_at_import(response: &mut ChangesResponse, start: Mark) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use almadia_archive::archive::{Position, encode_chunk};
+    use almadia_archive::archive::{TimelinePosition, encode_chunk};
     use almadia_proto::almadia_v1::{JournalEvent, KeyChange, RevisionChanges};
     use almadia_proto::mvccpb::KeyValue;
     use std::ops::Range;
@@ -274,8 +276,8 @@ mod tests {
         })
     }
 
-    fn first(response: ChangesResponse) -> Batch {
-        Batch::of(response, Mark::default(), Witness::default())
+    fn first(response: ChangesResponse) -> ChangeBatch {
+        ChangeBatch::of(response, TimedPosition::default(), HistoryFingerprint::default())
     }
 
     /// A stream that resumes inside a large revision stores each change once.
@@ -283,18 +285,18 @@ mod tests {
     fn repeated_part_of_revision_is_skipped() {
         let part = first(response(vec![revision(5, 0..4)], vec![], (4, 0, 49)));
         assert_eq!((part.end.position.sub, part.end.time_ms), (4, 50));
-        let again = Batch::of(
+        let again = ChangeBatch::of(
             response(vec![revision(5, 0..2)], vec![], (4, 0, 49)),
             part.end,
             part.witness,
         );
         assert!(again.records.is_empty() && again.end == part.end);
-        let rest = Batch::of(
+        let rest = ChangeBatch::of(
             response(vec![revision(5, 2..6)], vec![], (5, 0, 49)),
             again.end,
             again.witness,
         );
-        assert_eq!(rest.end.position, Position::new(5, 0));
+        assert_eq!(rest.end.position, TimelinePosition::new(5, 0));
         let expected = first(response(vec![revision(5, 4..6)], vec![], (5, 0, 49)));
         assert_eq!(
             encode_chunk("", &[], false, &[rest.records]),
@@ -316,7 +318,7 @@ mod tests {
     #[test]
     fn cluster_time_jump_advances_retention_clock_by_one_step() {
         let before = first(response(vec![], vec![], (1, 0, 1000)));
-        let after = Batch::of(
+        let after = ChangeBatch::of(
             response(vec![], vec![], (1, 0, YEAR_MS)),
             before.end,
             before.witness,
@@ -332,8 +334,8 @@ mod tests {
     fn timeline_ends_before_import() {
         let events = vec![event(1, 4, EventKind::Auth), event(2, 5, EventKind::Import)];
         let mut response = response(vec![revision(5, 0..1), revision(9, 0..1)], events, (9, 2, 99));
-        assert!(cut_at_import(&mut response, Mark::default()));
+        assert!(cut_at_import(&mut response, TimedPosition::default()));
         let end = first(response).end;
-        assert_eq!((end.position, end.time_ms), (Position::new(5, 1), 50));
+        assert_eq!((end.position, end.time_ms), (TimelinePosition::new(5, 1), 50));
     }
 }

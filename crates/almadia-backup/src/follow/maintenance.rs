@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use almadia_archive::Deletion;
+use almadia_archive::DeleteOutcome;
 use almadia_archive::archive::{Catalog, Chunk, Snapshot, expired};
 use almadia_client::error::CommandError;
 use almadia_pacing::Backoff;
 use tokio::time::{Instant, sleep};
 
-use super::monitor::Operation;
-use super::{Job, Progress, RETRY_PAUSE, snapshot};
+use super::monitor::MonitoredOperation;
+use super::{FollowJob, RETRY_PAUSE, TimelineProgress, snapshot};
 
 /// Maximum interval between archive listings.
 const ROUND_MAX: Duration = Duration::from_secs(30);
@@ -29,15 +29,15 @@ const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(300);
 const DELETIONS_MAX: usize = 1000;
 
 struct ArchiveMaintenance<'a> {
-    job: &'a Job<'a>,
-    progress: &'a Progress,
+    job: &'a FollowJob<'a>,
+    progress: &'a TimelineProgress,
     /// Chunks that were redundant at the last listing. Deletion is delayed by one round so that readers can finish.
     covered: BTreeSet<Chunk>,
     snapshot_backoff: Backoff,
     next_snapshot_at: Instant,
 }
 
-pub(super) async fn run(job: &Job<'_>, progress: &Progress) -> Infallible {
+pub(super) async fn run(job: &FollowJob<'_>, progress: &TimelineProgress) -> Infallible {
     let interval = Duration::from_millis(job.snapshot_interval_ms / 4).clamp(RETRY_PAUSE, ROUND_MAX);
     let mut upkeep = ArchiveMaintenance {
         job,
@@ -48,7 +48,7 @@ pub(super) async fn run(job: &Job<'_>, progress: &Progress) -> Infallible {
     };
     loop {
         if let Err(error) = upkeep.round().await {
-            job.monitor.note_failure(Operation::Store, &error);
+            job.monitor.note_failure(MonitoredOperation::Store, &error);
         }
         if *progress.is_restorable.borrow() {
             sleep(interval).await;
@@ -62,7 +62,7 @@ pub(super) async fn run(job: &Job<'_>, progress: &Progress) -> Infallible {
 }
 
 /// Immediately deletes the chunks that are covered by other chunks.
-pub(super) async fn delete_covered(job: &Job<'_>) -> Result<(), CommandError> {
+pub(super) async fn delete_covered(job: &FollowJob<'_>) -> Result<(), CommandError> {
     let covered = Catalog::load(&job.folder).await?.covered();
     delete(job, covered.iter().map(Chunk::name)).await
 }
@@ -86,8 +86,8 @@ impl ArchiveMaintenance<'_> {
         let before = std::mem::replace(&mut self.covered, BTreeSet::from_iter(catalog.covered()));
         let outcome = delete(job, expired.into_iter().flatten()).await;
         match outcome.and(delete(job, before.intersection(&self.covered).map(Chunk::name)).await) {
-            Ok(()) => job.monitor.note_success(Operation::Prune),
-            Err(error) => job.monitor.note_failure(Operation::Prune, &error),
+            Ok(()) => job.monitor.note_success(MonitoredOperation::Prune),
+            Err(error) => job.monitor.note_failure(MonitoredOperation::Prune, &error),
         }
         Ok(())
     }
@@ -95,13 +95,15 @@ impl ArchiveMaintenance<'_> {
     async fn take_snapshot(&mut self) {
         match snapshot::take(self.job, self.progress).await {
             Ok(snapshot) => {
-                self.job.monitor.note_success(Operation::Snapshot);
+                self.job.monitor.note_success(MonitoredOperation::Snapshot);
                 self.note_base(Some(snapshot));
                 self.snapshot_backoff.reset();
-                crate::report(self.job.cluster, crate::Task::Create, false).await;
+                crate::report(self.job.cluster, crate::BackupJobKind::Create, false).await;
             }
             Err(error) => {
-                self.job.monitor.note_failure(Operation::Snapshot, &error);
+                self.job
+                    .monitor
+                    .note_failure(MonitoredOperation::Snapshot, &error);
                 self.next_snapshot_at = Instant::now() + self.snapshot_backoff.advance();
             }
         }
@@ -137,9 +139,9 @@ fn is_snapshot_due(catalog: &Catalog, head: &Chunk, base: Option<Snapshot>, inte
 }
 
 /// Deletes objects in order, stopping at the first that cannot be deleted so that chains stay intact.
-async fn delete(job: &Job<'_>, names: impl Iterator<Item = String>) -> Result<(), CommandError> {
+async fn delete(job: &FollowJob<'_>, names: impl Iterator<Item = String>) -> Result<(), CommandError> {
     for name in names.take(DELETIONS_MAX) {
-        if let Deletion::Locked(why) = job.folder.delete(&name).await? {
+        if let DeleteOutcome::Locked(why) = job.folder.delete(&name).await? {
             tracing::debug!(name, why, "an old object is locked");
             break;
         }

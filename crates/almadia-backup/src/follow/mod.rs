@@ -22,7 +22,7 @@ use std::time::Duration;
 use almadia_archive::archive::{self, Chunk};
 use almadia_archive::encryption::{RecipientArguments, Recipients};
 use almadia_archive::location::BackupLocation;
-use almadia_archive::point::{Target, format_time, parse_time};
+use almadia_archive::point::{RequestedPoint, format_time, parse_time};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::interrupt::Interrupt;
@@ -32,11 +32,11 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use self::feed::Feed;
-use self::monitor::Monitor;
-use self::source::Source;
+use self::feed::ChangeFeed;
+use self::monitor::JobMonitor;
+use self::source::HistorySource;
 use self::timeline::EndedTimeline;
-use self::writer::Writer;
+use self::writer::ChunkWriter;
 use crate::download::DownloadArguments;
 
 /// Delay before retrying a failed operation. The job retries indefinitely.
@@ -62,7 +62,7 @@ second, in the folder 'archive' of the location. With S3, TMPDIR needs space for
 Examples:
   almadia backup follow s3://backups/prod --keep-for 7d
   almadia backup follow /var/backups/almadia --exclude /registry/events/ --recipients-file public-keys.txt")]
-pub(crate) struct Arguments {
+pub(crate) struct FollowArguments {
     /// Directory or s3://BUCKET/FOLDER to store the archive in. Use a separate location for each cluster.
     #[arg(value_name = "LOCATION")]
     place: PathBuf,
@@ -88,9 +88,9 @@ pub(crate) struct Arguments {
 }
 
 /// The settings and connections of the running command.
-struct Job<'a> {
+struct FollowJob<'a> {
     cluster: &'a Cluster,
-    source: Source,
+    source: HistorySource,
     /// The backup location, for messages.
     location: String,
     folder: BackupLocation,
@@ -101,11 +101,11 @@ struct Job<'a> {
     keep_ms: Option<u64>,
     snapshot_interval_ms: u64,
     is_forced: bool,
-    monitor: Monitor,
+    monitor: JobMonitor,
 }
 
 /// State shared between the tasks that extend one timeline.
-struct Progress {
+struct TimelineProgress {
     /// The last chunk that this job has stored, or resumed from.
     stored: watch::Sender<Chunk>,
     /// Whether `stored` can be restored from a snapshot and a contiguous chain of chunks.
@@ -117,9 +117,9 @@ struct Progress {
 }
 
 /// Runs until a signal arrives or the job is rejected.
-pub(crate) async fn run(arguments: &Arguments, cluster: &Cluster) -> Result<Report, CommandError> {
+pub(crate) async fn run(arguments: &FollowArguments, cluster: &Cluster) -> Result<Report, CommandError> {
     let mut interrupt = Interrupt::new()?;
-    let job = Job::new(arguments, cluster)?;
+    let job = FollowJob::new(arguments, cluster)?;
     let listener = arguments
         .metrics_address
         .as_deref()
@@ -143,8 +143,8 @@ pub(crate) async fn run(arguments: &Arguments, cluster: &Cluster) -> Result<Repo
     }
 }
 
-impl<'a> Job<'a> {
-    fn new(arguments: &Arguments, cluster: &'a Cluster) -> Result<Self, CommandError> {
+impl<'a> FollowJob<'a> {
+    fn new(arguments: &FollowArguments, cluster: &'a Cluster) -> Result<Self, CommandError> {
         let place = BackupLocation::open(&arguments.place, REQUEST_RETRY_MAX)?;
         let mut excluded = arguments.exclude.clone();
         excluded.sort_unstable();
@@ -152,7 +152,7 @@ impl<'a> Job<'a> {
         let usual_ms = SNAPSHOT_INTERVAL_DEFAULT_MS.min(arguments.keep_for.unwrap_or(u64::MAX) / 4);
         let job = Self {
             cluster,
-            source: Source::new(cluster, excluded.clone()),
+            source: HistorySource::new(cluster, excluded.clone()),
             location: place.to_string(),
             folder: place.subfolder(archive::FOLDER),
             download: arguments.download,
@@ -164,7 +164,7 @@ impl<'a> Job<'a> {
                 .unwrap_or(usual_ms)
                 .max(SNAPSHOT_INTERVAL_MIN_MS),
             is_forced: arguments.force,
-            monitor: Monitor::new(),
+            monitor: JobMonitor::new(),
         };
         // A directory that is not writable is a mistake, not an outage.
         job.folder.stage()?;
@@ -192,9 +192,9 @@ impl<'a> Job<'a> {
     }
 
     /// Archives changes until the timeline cannot be continued. Returns `None` if stopped by a signal.
-    async fn extend(&self, progress: &Progress, stop: &watch::Sender<bool>) -> Option<EndedTimeline> {
+    async fn extend(&self, progress: &TimelineProgress, stop: &watch::Sender<bool>) -> Option<EndedTimeline> {
         let head = *progress.stored.borrow();
-        let (mut feed, queue) = Feed::after(self, progress);
+        let (mut feed, queue) = ChangeFeed::after(self, progress);
         // The queue closes when the feed is dropped.
         let reading = async move {
             tokio::select! {
@@ -207,10 +207,10 @@ impl<'a> Job<'a> {
             let _ = timeout(STOP_STEP_MAX, wait_until_true(&progress.is_restorable)).await;
             None
         };
-        tokio::join!(reading, Writer::new(self, progress).run(queue)).0
+        tokio::join!(reading, ChunkWriter::new(self, progress).run(queue)).0
     }
 
-    async fn finish(&self, progress: &Progress) {
+    async fn finish(&self, progress: &TimelineProgress) {
         // The next run deletes what is left.
         let _ = timeout(STOP_STEP_MAX, maintenance::delete_covered(self)).await;
         let head = *progress.stored.borrow();
@@ -233,7 +233,7 @@ async fn wait_until_true(flag: &watch::Sender<bool>) {
 
 fn period_ms(text: &str) -> Result<u64, &'static str> {
     match parse_time("", text) {
-        Ok(Target::Age(period_ms)) if period_ms > 0 => Ok(period_ms),
+        Ok(RequestedPoint::Age(period_ms)) if period_ms > 0 => Ok(period_ms),
         _ => Err("expected a duration above zero, such as 90m, 36h or 7d"),
     }
 }

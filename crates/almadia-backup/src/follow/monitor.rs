@@ -28,14 +28,14 @@ const CONNECTION_MAX: Duration = Duration::from_secs(5);
 
 /// An operation whose failures are tracked.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Operation {
+pub(super) enum MonitoredOperation {
     Read,
     Store,
     Snapshot,
     Prune,
 }
 
-/// The label of each [`Operation`], and its description in the log.
+/// The label of each [`MonitoredOperation`], and its description in the log.
 const OPERATIONS: [(&str, &str); 4] = [
     ("read", "read changes from the cluster"),
     ("store", "access the backup location"),
@@ -59,7 +59,7 @@ metrics! {
 }
 
 /// Tracks the job's health. It never uses the local wall clock, which may differ from the cluster's.
-pub(super) struct Monitor {
+pub(super) struct JobMonitor {
     metrics: FollowMetrics,
     /// The last observed cluster time, and when it was observed.
     cluster_time: Cell<(Duration, Instant)>,
@@ -69,7 +69,7 @@ pub(super) struct Monitor {
     logged_at: [Cell<Option<Instant>>; 4],
 }
 
-impl Monitor {
+impl JobMonitor {
     pub(super) fn new() -> Self {
         let start = (Duration::ZERO, Instant::now());
         Self {
@@ -114,7 +114,7 @@ impl Monitor {
         self.metrics.gaps.inc();
     }
 
-    pub(super) fn note_failure(&self, operation: Operation, error: &CommandError) {
+    pub(super) fn note_failure(&self, operation: MonitoredOperation, error: &CommandError) {
         let ((label, action), logged_at) = (
             OPERATIONS[operation as usize],
             &self.logged_at[operation as usize],
@@ -126,7 +126,7 @@ impl Monitor {
         }
     }
 
-    pub(super) fn note_success(&self, operation: Operation) {
+    pub(super) fn note_success(&self, operation: MonitoredOperation) {
         if self.logged_at[operation as usize].take().is_some() {
             tracing::info!(
                 operation = OPERATIONS[operation as usize].0,

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use almadia_archive::archive::{Mark, Position, Snapshot};
+use almadia_archive::archive::{Snapshot, TimedPosition, TimelinePosition};
 use almadia_archive::cannot_use;
 use almadia_client::error::CommandError;
 use almadia_client::snapshot::WriteBehind;
@@ -11,7 +11,7 @@ use almadia_client::snapshot::save;
 use almadia_store::disk;
 use tokio::time::timeout;
 
-use super::{Job, Progress, source};
+use super::{FollowJob, TimelineProgress, source};
 
 /// Timeout per member, which allows for the checkpoint that precedes the first byte.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
@@ -39,12 +39,12 @@ struct ManifestReader<W> {
 
 #[derive(Clone, Copy)]
 struct SnapshotState {
-    mark: Mark,
+    mark: TimedPosition,
     is_importing: bool,
 }
 
 /// Downloads, encrypts and stores a snapshot.
-pub(super) async fn take(job: &Job<'_>, progress: &Progress) -> Result<Snapshot, CommandError> {
+pub(super) async fn take(job: &FollowJob<'_>, progress: &TimelineProgress) -> Result<Snapshot, CommandError> {
     let before = *progress.stored.borrow();
     let cluster = job.cluster.again().with_attempt_max(ATTEMPT_MAX, SILENCE_MAX);
     // This also finds a working member, which the next two calls use.
@@ -112,8 +112,11 @@ impl<W> ManifestReader<W> {
         self.tried_bytes = self.front.len();
         if let Ok(tables) = disk::Archive::open(&self.front[..]).and_then(|snapshot| snapshot.tables()) {
             self.state = Some(SnapshotState {
-                mark: Mark {
-                    position: Position::new(tables.revision().get(), tables.journal().last_sequence()),
+                mark: TimedPosition {
+                    position: TimelinePosition::new(
+                        tables.revision().get(),
+                        tables.journal().last_sequence(),
+                    ),
                     time_ms: tables.time_ms(),
                 },
                 is_importing: tables.is_importing(),

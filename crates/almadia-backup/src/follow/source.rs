@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
-use almadia_archive::archive::{Mark, Position, Witness};
+use almadia_archive::archive::{HistoryFingerprint, TimedPosition, TimelinePosition};
 use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, RetryPolicy, request};
 use almadia_client::error::CommandError;
 use almadia_client::error_class::without_origin;
@@ -28,7 +28,7 @@ const REREAD_SILENCE_MAX: Duration = Duration::from_secs(10);
 const DROPPED_EVENTS: &str = "the journal no longer has all events";
 
 /// A client for the History service of the archived cluster.
-pub(super) struct Source {
+pub(super) struct HistorySource {
     cluster: RefCell<Rc<Cluster>>,
     excluded: Vec<Bytes>,
 }
@@ -72,7 +72,7 @@ impl SourceError {
     }
 }
 
-impl Source {
+impl HistorySource {
     pub(super) fn new(cluster: &Cluster, excluded: Vec<Bytes>) -> Self {
         let cluster = match cluster.addresses() {
             [_] => cluster.again(),
@@ -101,7 +101,7 @@ impl Source {
     pub(super) async fn changes(
         &self,
         cluster_id: u64,
-        after: Position,
+        after: TimelinePosition,
         follow: bool,
     ) -> Result<ChangeStream, SourceError> {
         let message = message!(ChangesRequest {
@@ -154,7 +154,7 @@ impl Source {
         cluster_id: u64,
         revision: i64,
         sequence: u64,
-    ) -> Result<(Mark, Witness), SourceError> {
+    ) -> Result<(TimedPosition, HistoryFingerprint), SourceError> {
         self.reread(cluster_id, &self.excluded, revision..=revision, 0..=sequence)
             .await
     }
@@ -163,12 +163,12 @@ impl Source {
     pub(super) async fn check(
         &self,
         cluster_id: u64,
-        end: Mark,
-        witness: Witness,
+        end: TimedPosition,
+        witness: HistoryFingerprint,
     ) -> Result<(), SourceError> {
         let (last, sequence) = (end.position.last_started(), end.position.sequence);
         let revisions = witness.revision.min(last)..=last;
-        let (Mark { position, .. }, found) = match self
+        let (TimedPosition { position, .. }, found) = match self
             .reread(cluster_id, &self.excluded, revisions, sequence..=sequence)
             .await
         {
@@ -185,8 +185,8 @@ impl Source {
     pub(super) async fn check_times(
         &self,
         cluster_id: u64,
-        end: Mark,
-        witness: Witness,
+        end: TimedPosition,
+        witness: HistoryFingerprint,
     ) -> Result<(), SourceError> {
         let revision = witness.revision.min(end.position.last_started());
         let (reached, found) = self
@@ -220,7 +220,7 @@ impl Source {
         excluded: &[Bytes],
         revisions: RangeInclusive<i64>,
         sequences: RangeInclusive<u64>,
-    ) -> Result<(Mark, Witness), SourceError> {
+    ) -> Result<(TimedPosition, HistoryFingerprint), SourceError> {
         let (first, last) = revisions.into_inner();
         let message = message!(ChangesRequest {
             exclude_prefixes: excluded.to_vec(),
@@ -230,8 +230,8 @@ impl Source {
             start_sequence: *sequences.start(),
         });
         let mut stream = self.open(cluster_id, message).await?;
-        let mut reached = Mark::default();
-        let mut witness = Witness {
+        let mut reached = TimedPosition::default();
+        let mut witness = HistoryFingerprint {
             revision: first,
             time_ms: 0,
         };
@@ -307,12 +307,16 @@ pub(super) async fn status(cluster: &Cluster) -> Result<RevisionAtResponse, Comm
 }
 
 /// Advances a mark and its witness past a response, monotonically, since a resumed stream repeats a partial revision.
-pub(super) fn advance(mark: &mut Mark, witness: &mut Witness, response: &ChangesResponse) {
+pub(super) fn advance(
+    mark: &mut TimedPosition,
+    witness: &mut HistoryFingerprint,
+    response: &ChangesResponse,
+) {
     let (revision, event) = (response.revisions.last(), response.events.last());
     let told = response.position.unwrap_or_default();
     let unfinished = revision.filter(|revision| revision.revision > told.revision);
     let last_change = unfinished.and_then(|revision| revision.changes.last());
-    mark.position = mark.position.max(Position {
+    mark.position = mark.position.max(TimelinePosition {
         revision: told.revision,
         sequence: told.sequence,
         sub: last_change.map_or(0, |change| change.sub.saturating_add(1)),
@@ -324,7 +328,7 @@ pub(super) fn advance(mark: &mut Mark, witness: &mut Witness, response: &Changes
     let of_revision = revision.map(|revision| (revision.revision, revision.time_ms));
     // An event comes after its revision, and before the next one. Of equal elements, `max_by_key` takes the last.
     if let Some((revision, time_ms)) = of_event.into_iter().chain(of_revision).max_by_key(|(at, _)| *at) {
-        *witness = Witness {
+        *witness = HistoryFingerprint {
             revision: revision.max(witness.revision),
             time_ms,
         };

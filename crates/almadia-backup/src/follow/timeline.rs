@@ -2,7 +2,9 @@
 
 use std::cell::Cell;
 
-use almadia_archive::archive::{Catalog, Chunk, Mark, Point, Scope, Target, Timeline, Witness};
+use almadia_archive::archive::{
+    Catalog, Chunk, HistoryFingerprint, RestorePoint, RestoreTarget, TimedPosition, Timeline, TimelineFilter,
+};
 use almadia_client::error::CommandError;
 use almadia_command::ClusterVersion;
 use almadia_proto::almadia_v1::RevisionAtResponse;
@@ -10,9 +12,9 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tonic::Code;
 
-use super::monitor::Operation;
+use super::monitor::MonitoredOperation;
 use super::source::SourceError;
-use super::{Job, Progress, RETRY_PAUSE, writer};
+use super::{FollowJob, RETRY_PAUSE, TimelineProgress, writer};
 
 /// The object store error codes for an invalid bucket name or invalid credentials.
 const STORE_REFUSALS: [&str; 4] = [
@@ -32,11 +34,14 @@ pub(super) struct EndedTimeline {
 enum OpenError {
     /// The job must not write to this location.
     Refused(CommandError),
-    Failed(Operation, CommandError),
+    Failed(MonitoredOperation, CommandError),
 }
 
 /// Opens a timeline, waiting for the cluster and storage. At startup, a wrong bucket, password or permission is fatal.
-pub(super) async fn open(job: &Job<'_>, ended: Option<&EndedTimeline>) -> Result<Progress, CommandError> {
+pub(super) async fn open(
+    job: &FollowJob<'_>,
+    ended: Option<&EndedTimeline>,
+) -> Result<TimelineProgress, CommandError> {
     loop {
         match try_open(job, ended).await {
             Ok(progress) => return Ok(progress),
@@ -51,13 +56,17 @@ pub(super) async fn open(job: &Job<'_>, ended: Option<&EndedTimeline>) -> Result
     }
 }
 
-async fn try_open(job: &Job<'_>, ended: Option<&EndedTimeline>) -> Result<Progress, OpenError> {
+async fn try_open(job: &FollowJob<'_>, ended: Option<&EndedTimeline>) -> Result<TimelineProgress, OpenError> {
     let failed = |operation| move |error| OpenError::Failed(operation, error);
     let catalog = Catalog::load(&job.folder)
         .await
-        .map_err(failed(Operation::Store))?;
-    let status = job.source.status().await.map_err(failed(Operation::Read))?;
-    check_version(&status).map_err(failed(Operation::Read))?;
+        .map_err(failed(MonitoredOperation::Store))?;
+    let status = job
+        .source
+        .status()
+        .await
+        .map_err(failed(MonitoredOperation::Read))?;
+    check_version(&status).map_err(failed(MonitoredOperation::Read))?;
     job.monitor.note_cluster_time(status.now_ms);
     let new = new_timeline(job, &catalog, &status);
     if !job.is_forced {
@@ -101,7 +110,7 @@ async fn try_open(job: &Job<'_>, ended: Option<&EndedTimeline>) -> Result<Progre
     )?;
     let (mut start, witness) = started
         .map_err(CommandError::failed)
-        .map_err(failed(Operation::Read))?;
+        .map_err(failed(MonitoredOperation::Read))?;
     // A rollback also sets the log time back, and readers would take the timeline for a continuation.
     if let Some(old) = previous.filter(|old| old.timeline.differs_in_settings(new)) {
         start.time_ms = start.time_ms.max(status.now_ms.min(old.end.time_ms + 1));
@@ -116,13 +125,16 @@ fn continuation<T>(outcome: Result<T, SourceError>) -> Result<Result<T, String>,
     match outcome {
         Ok(value) => Ok(Ok(value)),
         Err(SourceError::Discontinued(reason)) => Ok(Err(reason)),
-        Err(SourceError::Failed(error)) => Err(OpenError::Failed(Operation::Read, error)),
+        Err(SourceError::Failed(error)) => Err(OpenError::Failed(MonitoredOperation::Read, error)),
     }
 }
 
 /// Returns the start of a timeline that continues from `old` after a settings change.
-async fn start_after(job: &Job<'_>, old: &Chunk) -> Result<(Mark, Witness), SourceError> {
-    let (cluster_id, end) = (old.timeline.cluster_id, Point::at(old.timeline, old.end));
+async fn start_after(
+    job: &FollowJob<'_>,
+    old: &Chunk,
+) -> Result<(TimedPosition, HistoryFingerprint), SourceError> {
+    let (cluster_id, end) = (old.timeline.cluster_id, RestorePoint::at(old.timeline, old.end));
     job.source.check_times(cluster_id, old.end, old.witness).await?;
     let (_, witness) = job
         .source
@@ -134,10 +146,10 @@ async fn start_after(job: &Job<'_>, old: &Chunk) -> Result<(Mark, Witness), Sour
 
 /// Stores an empty first chunk, from which another job, or this one after a restart, can resume.
 async fn store_start(
-    job: &Job<'_>,
+    job: &FollowJob<'_>,
     catalog: &Catalog,
     timeline: Timeline,
-    (start, witness): (Mark, Witness),
+    (start, witness): (TimedPosition, HistoryFingerprint),
 ) -> Result<Chunk, OpenError> {
     let head = Chunk {
         timeline,
@@ -150,10 +162,10 @@ async fn store_start(
     let stored = writer::store(job, &head, true, &[]).await;
     stored
         .map(|()| head)
-        .map_err(|error| OpenError::Failed(Operation::Store, error))
+        .map_err(|error| OpenError::Failed(MonitoredOperation::Store, error))
 }
 
-fn resume(job: &Job<'_>, catalog: &Catalog, head: Chunk) -> Progress {
+fn resume(job: &FollowJob<'_>, catalog: &Catalog, head: Chunk) -> TimelineProgress {
     if !catalog.snapshots_of(head.timeline).is_empty()
         && catalog.base(head.timeline, head.end.position).is_none()
     {
@@ -174,7 +186,7 @@ fn check_version(status: &RevisionAtResponse) -> Result<(), CommandError> {
     )))
 }
 
-fn new_timeline(job: &Job<'_>, catalog: &Catalog, status: &RevisionAtResponse) -> Timeline {
+fn new_timeline(job: &FollowJob<'_>, catalog: &Catalog, status: &RevisionAtResponse) -> Timeline {
     let recipients: Vec<_> = job.recipients.keys().collect();
     let mut settings = crc32c::crc32c(&status.cluster_id.to_le_bytes());
     let excluded = job.excluded.iter().map(|prefix| &prefix[..]);
@@ -200,7 +212,7 @@ fn new_timeline(job: &Job<'_>, catalog: &Catalog, status: &RevisionAtResponse) -
 }
 
 /// Rejects archiving an unrelated cluster, whose data a restore would select, or accidentally disabling encryption.
-fn check_location(job: &Job<'_>, catalog: &Catalog, new: Timeline) -> Result<(), CommandError> {
+fn check_location(job: &FollowJob<'_>, catalog: &Catalog, new: Timeline) -> Result<(), CommandError> {
     let (timelines, location) = (catalog.timelines(), &job.location);
     let Some(last) = timelines.last() else {
         return Ok(());
@@ -221,10 +233,10 @@ fn check_location(job: &Job<'_>, catalog: &Catalog, new: Timeline) -> Result<(),
     } else {
         return Ok(());
     };
-    Err(catalog.error_near(Target::Newest, Scope::default(), cause))
+    Err(catalog.error_near(RestoreTarget::Newest, TimelineFilter::default(), cause))
 }
 
-fn report_gap(job: &Job<'_>, catalog: &Catalog, head: &Chunk, reason: Option<String>) {
+fn report_gap(job: &FollowJob<'_>, catalog: &Catalog, head: &Chunk, reason: Option<String>) {
     let Some(old) = catalog.newest_timeline() else {
         return;
     };
@@ -239,19 +251,19 @@ fn report_gap(job: &Job<'_>, catalog: &Catalog, head: &Chunk, reason: Option<Str
     } else {
         let after = catalog
             .head(old)
-            .map(|last| tracing::field::display(Point::at(old, last.end)));
-        let until = Point::at(head.timeline, head.end);
+            .map(|last| tracing::field::display(RestorePoint::at(old, last.end)));
+        let until = RestorePoint::at(head.timeline, head.end);
         let reason = reason.as_deref().unwrap_or("no timeline can be continued");
         job.monitor.note_gap();
         tracing::warn!(after, %until, reason, "the archive has a gap");
     }
 }
 
-fn begin(job: &Job<'_>, catalog: &Catalog, head: Chunk, event: &str) -> Progress {
+fn begin(job: &FollowJob<'_>, catalog: &Catalog, head: Chunk, event: &str) -> TimelineProgress {
     let (timeline, revision) = (head.timeline.number, head.end.position.revision);
     tracing::info!(location = job.location, timeline, revision, "{event}");
     job.monitor.note_timeline(timeline);
-    Progress {
+    TimelineProgress {
         stored: watch::Sender::new(head),
         is_restorable: watch::Sender::new(false),
         listed_clock_ms: Cell::new(catalog.clock_ms()),

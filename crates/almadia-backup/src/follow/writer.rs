@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use almadia_archive::archive::{Chunk, Mark, Records, encode_chunk};
+use almadia_archive::archive::{Chunk, EncodedRecords, TimedPosition, encode_chunk};
 use almadia_client::error::CommandError;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::feed::{Batch, Queue};
-use super::monitor::Operation;
-use super::{Job, Progress, RETRY_PAUSE};
+use super::feed::{BatchReceiver, ChangeBatch};
+use super::monitor::MonitoredOperation;
+use super::{FollowJob, RETRY_PAUSE, TimelineProgress};
 
 /// Interval between chunks while there are changes. Together with the upload time, it bounds the data loss window.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,33 +34,33 @@ const MERGED_COUNT: usize = 60;
 const STORE_TIMEOUT_MIN: Duration = Duration::from_secs(15);
 const STORE_BYTES_PER_SECOND_MIN: u64 = 32 << 10;
 
-pub(super) struct Writer<'a> {
-    job: &'a Job<'a>,
-    progress: &'a Progress,
+pub(super) struct ChunkWriter<'a> {
+    job: &'a FollowJob<'a>,
+    progress: &'a TimelineProgress,
     /// The changes since the last final chunk.
-    records: Vec<Records>,
+    records: Vec<EncodedRecords>,
     bytes: usize,
     span_ms: u64,
     /// The stored intermediate chunks that contain `records`, oldest first.
-    parts: Vec<Part>,
+    parts: Vec<IntermediateChunk>,
     /// The changes that are not stored yet.
-    unstored: Part,
+    unstored: IntermediateChunk,
     /// A chunk that ends after the last received change.
     head: Chunk,
 }
 
 /// The start position of an intermediate chunk, which will be merged later.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Part {
+struct IntermediateChunk {
     /// The number of merges that produced the chunk.
     level: u8,
-    start: Mark,
-    /// An index into [`Writer::records`].
+    start: TimedPosition,
+    /// An index into [`ChunkWriter::records`].
     first: usize,
 }
 
-impl<'a> Writer<'a> {
-    pub(super) fn new(job: &'a Job<'a>, progress: &'a Progress) -> Self {
+impl<'a> ChunkWriter<'a> {
+    pub(super) fn new(job: &'a FollowJob<'a>, progress: &'a TimelineProgress) -> Self {
         let head = *progress.stored.borrow();
         Self {
             job,
@@ -69,13 +69,13 @@ impl<'a> Writer<'a> {
             bytes: 0,
             span_ms: 0,
             parts: Vec::new(),
-            unstored: Part::at(head.end, 0),
+            unstored: IntermediateChunk::at(head.end, 0),
             head,
         }
     }
 
     /// Runs until the queue is closed and all its changes are stored.
-    pub(super) async fn run(mut self, mut queue: Queue) {
+    pub(super) async fn run(mut self, mut queue: BatchReceiver) {
         let (mut deadline, mut idle_count) = (Instant::now() + FLUSH_INTERVAL, 0);
         while self.collect(&mut queue, deadline).await {
             deadline = Instant::now() + FLUSH_INTERVAL;
@@ -102,7 +102,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Receives until the deadline, or until a final chunk is due. Returns false once the queue is closed.
-    async fn collect(&mut self, queue: &mut Queue, deadline: Instant) -> bool {
+    async fn collect(&mut self, queue: &mut BatchReceiver, deadline: Instant) -> bool {
         loop {
             match timeout_at(deadline, queue.recv()).await {
                 Ok(Some((batch, _share))) => self.add(batch),
@@ -115,7 +115,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn add(&mut self, batch: Batch) {
+    fn add(&mut self, batch: ChangeBatch) {
         if !batch.records.is_empty() {
             self.bytes += batch.bytes;
             self.records.push(batch.records);
@@ -154,10 +154,10 @@ impl<'a> Writer<'a> {
         )
         .await
         {
-            self.job.monitor.note_failure(Operation::Store, &error);
+            self.job.monitor.note_failure(MonitoredOperation::Store, &error);
             sleep(RETRY_PAUSE).await;
         }
-        self.job.monitor.note_success(Operation::Store);
+        self.job.monitor.note_success(MonitoredOperation::Store);
         self.progress.stored.send_replace(chunk);
         if !self.awaits_snapshot() {
             self.job.monitor.note_restorable(&chunk);
@@ -165,12 +165,12 @@ impl<'a> Writer<'a> {
         if is_final {
             (self.records, self.parts, self.bytes, self.span_ms) = (Vec::new(), Vec::new(), 0, 0);
         }
-        self.unstored = Part::at(chunk.end, self.records.len());
+        self.unstored = IntermediateChunk::at(chunk.end, self.records.len());
     }
 }
 
-impl Part {
-    fn at(start: Mark, first: usize) -> Self {
+impl IntermediateChunk {
+    fn at(start: TimedPosition, first: usize) -> Self {
         Self {
             level: 0,
             start,
@@ -180,11 +180,11 @@ impl Part {
 }
 
 /// Appends an intermediate chunk, merges any full levels, and returns the resulting last chunk.
-fn merge(parts: &mut Vec<Part>, mut part: Part) -> Part {
+fn merge(parts: &mut Vec<IntermediateChunk>, mut part: IntermediateChunk) -> IntermediateChunk {
     while let Some(at) = parts.len().checked_sub(MERGED_COUNT - 1)
         && parts[at].level == part.level
     {
-        part = Part {
+        part = IntermediateChunk {
             level: part.level + 1,
             ..parts[at]
         };
@@ -196,10 +196,10 @@ fn merge(parts: &mut Vec<Part>, mut part: Part) -> Part {
 
 /// Encodes, encrypts and stores a chunk.
 pub(super) async fn store(
-    job: &Job<'_>,
+    job: &FollowJob<'_>,
     chunk: &Chunk,
     awaits_snapshot: bool,
-    records: &[Records],
+    records: &[EncodedRecords],
 ) -> Result<(), CommandError> {
     let name = chunk.name();
     let parts = job
@@ -223,7 +223,12 @@ mod tests {
     fn small_chunks_are_merged_by_level() {
         let (mut parts, mut stored_count) = (Vec::new(), 0);
         for second in 0..MERGED_COUNT * MERGED_COUNT {
-            stored_count += second + 1 - merge(&mut parts, Part::at(Mark::default(), second)).first;
+            stored_count += second + 1
+                - merge(
+                    &mut parts,
+                    IntermediateChunk::at(TimedPosition::default(), second),
+                )
+                .first;
             assert!(parts.len() < 2 * MERGED_COUNT && parts[0].first == 0);
         }
         assert_eq!((parts.len(), parts[0].level), (1, 2));

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use almadia_archive::archive::{self, Archive, Point, Scope, Target};
+use almadia_archive::archive::{self, Archive, RestorePoint, RestoreTarget, TimelineFilter};
 use almadia_archive::cannot_use;
 use almadia_archive::encryption::IdentityArguments;
 use almadia_archive::location::{self, BackupLocation};
@@ -30,7 +30,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Arguments {
+pub(crate) struct BackupRestoreArguments {
     #[command(flatten)]
     snapshot: RestoreArguments,
     #[command(flatten)]
@@ -46,7 +46,10 @@ pub(crate) struct Arguments {
     cluster_size: Option<u32>,
 }
 
-pub(crate) async fn run(arguments: &Arguments, retry_for: Duration) -> Result<Report, CommandError> {
+pub(crate) async fn run(
+    arguments: &BackupRestoreArguments,
+    retry_for: Duration,
+) -> Result<Report, CommandError> {
     let snapshot = &arguments.snapshot;
     let directory = snapshot.directory();
     let directory = std::path::absolute(&directory).map_err(cannot_use(&directory))?;
@@ -91,10 +94,10 @@ pub(crate) async fn run(arguments: &Arguments, retry_for: Duration) -> Result<Re
 
 async fn restore_place(
     place: &BackupLocation,
-    arguments: &Arguments,
+    arguments: &BackupRestoreArguments,
     directory: &Path,
 ) -> Result<Report, CommandError> {
-    let scope = Scope {
+    let scope = TimelineFilter {
         timeline: arguments.point.timeline,
         cluster_id: None,
     };
@@ -117,21 +120,21 @@ async fn restore_place(
 /// Selects the archive point to restore. Returns `None` if none was requested and a standalone backup is the newest.
 async fn choose_point(
     place: &BackupLocation,
-    arguments: &Arguments,
-    scope: Scope,
-) -> Result<Option<(Archive, Point)>, CommandError> {
+    arguments: &BackupRestoreArguments,
+    scope: TimelineFilter,
+) -> Result<Option<(Archive, RestorePoint)>, CommandError> {
     let archive = Archive::find(place, &arguments.identity).await?;
     let target = match (arguments.point.target(), &archive) {
-        (Ok(target), _) => target.map_or(Target::Newest, Target::from),
+        (Ok(target), _) => target.map_or(RestoreTarget::Newest, RestoreTarget::from),
         (Err(bad), None) => return Err(bad.into_error(None)),
         (Err(bad), Some(archive)) => {
-            let guess = Target::from(bad.guess);
+            let guess = RestoreTarget::from(bad.guess);
             let exact = archive.resolve(guess, scope).await.ok();
             let nearest = exact.or_else(|| archive.catalog().nearest(guess, scope));
             return Err(bad.into_error(nearest.map(|point| point.to_string())));
         }
     };
-    if target == Target::Newest && scope.timeline.is_none() {
+    if target == RestoreTarget::Newest && scope.timeline.is_none() {
         let end = archive
             .as_ref()
             .and_then(|archive| archive.catalog().nearest(target, scope));
@@ -152,7 +155,7 @@ async fn choose_point(
 
 async fn restore_point(
     archive: &Archive,
-    point: Point,
+    point: RestorePoint,
     arguments: &RestoreArguments,
     directory: &Path,
 ) -> Result<Report, CommandError> {

@@ -1,7 +1,8 @@
 //! Reports which cluster a restore created, and what the restored state omits.
 
 use almadia_archive::archive::{
-    ASSUMED_TTL_SECONDS, Archive, Item, Point, Query, RestoreSummary, Timeline, WalkItem, Window,
+    ASSUMED_TTL_SECONDS, Archive, ChangeQuery, HistoryItem, HistoryWindow, RestorePoint, RestoreSummary,
+    Timeline, WalkItem,
 };
 use almadia_archive::point::format_time;
 use almadia_client::error::CommandError;
@@ -15,7 +16,7 @@ const LISTED_CHANGES_MAX: usize = 20;
 
 /// The archived auth changes after the restore point.
 #[derive(Default)]
-struct LaterChanges {
+struct LaterAuthChanges {
     listed: Vec<JournalEvent>,
     count: usize,
     /// The reason why the list may be incomplete.
@@ -55,7 +56,7 @@ pub(super) fn of_cluster(mut json: Value, identity: &Identity, directory: &str) 
 pub(super) async fn add_point(
     report: &mut Report,
     archive: &Archive,
-    point: Point,
+    point: RestorePoint,
     restored: &RestoreSummary,
     bump: u64,
 ) {
@@ -70,7 +71,7 @@ pub(super) async fn add_point(
             excluded.join(", ")
         );
     }
-    let mut later = LaterChanges::default();
+    let mut later = LaterAuthChanges::default();
     if let Err(error) = later.read(archive, point).await {
         later.unread = Some(error.to_string());
     }
@@ -90,7 +91,7 @@ pub(super) async fn add_point(
     report.json["warnings"] = warnings.into();
 }
 
-fn warnings(archive: &Archive, point: Point, restored: &RestoreSummary, bump: u64) -> Vec<String> {
+fn warnings(archive: &Archive, point: RestorePoint, restored: &RestoreSummary, bump: u64) -> Vec<String> {
     let catalog = archive.catalog();
     let own = catalog
         .chunks
@@ -119,20 +120,20 @@ fn warnings(archive: &Archive, point: Point, restored: &RestoreSummary, bump: u6
         .collect()
 }
 
-impl LaterChanges {
-    async fn read(&mut self, archive: &Archive, point: Point) -> Result<(), CommandError> {
+impl LaterAuthChanges {
+    async fn read(&mut self, archive: &Archive, point: RestorePoint) -> Result<(), CommandError> {
         let is_related =
             |other: Timeline| other.is_related(point.timeline.cluster_id, point.timeline.lineage);
-        let (query, mut is_own) = (Query::events(), false);
+        let (query, mut is_own) = (ChangeQuery::events(), false);
         let mut walk = archive
-            .walk(is_related, Window::since(point.time_ms), &query)
+            .walk(is_related, HistoryWindow::since(point.time_ms), &query)
             .await?;
         while let Some(walked) = walk.next().await? {
             match walked {
                 WalkItem::Start(start) => is_own = start.timeline == point.timeline,
                 WalkItem::Missing(why) => self.unread = Some(why),
                 // A restored cluster uses sequence numbers again.
-                WalkItem::Item(Item::Event(event))
+                WalkItem::Item(HistoryItem::Event(event))
                     if event.kind() == EventKind::Auth
                         && (event.sequence > point.sequence || !is_own && event.time_ms > point.time_ms) =>
                 {
@@ -146,7 +147,7 @@ impl LaterChanges {
         Ok(())
     }
 
-    fn warnings(&self, point: Point) -> Vec<String> {
+    fn warnings(&self, point: RestorePoint) -> Vec<String> {
         let line = |event: &JournalEvent| {
             format!(
                 "a later change to access control is not restored: {} ({})",

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use super::{DisturbanceDriver, DisturbanceResult, DisturbanceRun};
 use crate::slice::complete;
-use crate::target::Target;
-use crate::workload::leases::{Action, LEASED_PREFIX, LEASED_PREFIX_END, Pass};
+use crate::target::TargetCluster;
+use crate::workload::leases::{BulkLeaseWorkload, LEASED_PREFIX, LEASED_PREFIX_END, LeaseAction};
 use almadia_client::error::CommandError;
 use almadia_client::global::Address;
 use almadia_client::output::tell;
@@ -57,7 +57,7 @@ impl DisturbanceDriver for LeaseExpiry {
         if self.rounds == 0 {
             let ttl_seconds = LASTING_TTL_SECONDS;
             pass(
-                Action::Grant { ttl_seconds },
+                LeaseAction::Grant { ttl_seconds },
                 self.first,
                 self.lasting,
                 course.target,
@@ -68,15 +68,21 @@ impl DisturbanceDriver for LeaseExpiry {
         self.rounds += 1;
         let ttl_seconds = ttl_seconds(course.warm_up + course.duration, self.due);
         pass(
-            Action::Grant { ttl_seconds },
+            LeaseAction::Grant { ttl_seconds },
             first,
             self.due,
             course.target,
             &course.places,
         )?;
-        pass(Action::Attach, first, self.due, course.target, &course.places)?;
+        pass(
+            LeaseAction::Attach,
+            first,
+            self.due,
+            course.target,
+            &course.places,
+        )?;
         let renewed_from = Instant::now();
-        let ttl_seconds = pass(Action::Renew, first, self.due, course.target, &course.places)?;
+        let ttl_seconds = pass(LeaseAction::Renew, first, self.due, course.target, &course.places)?;
         let due_at = renewed_from + Duration::from_secs(ttl_seconds);
         if Instant::now() + course.warm_up + course.duration > due_at {
             return Err(CommandError::failed(format!(
@@ -107,9 +113,9 @@ impl DisturbanceDriver for LeaseExpiry {
         }
     }
 
-    fn clean_up(&mut self, target: &Target, places: &[Address]) -> Result<(), CommandError> {
+    fn clean_up(&mut self, target: &TargetCluster, places: &[Address]) -> Result<(), CommandError> {
         // Otherwise they would all expire together during a later measurement.
-        pass(Action::Revoke, self.first, self.lasting, target, places).map(|_| ())
+        pass(LeaseAction::Revoke, self.first, self.lasting, target, places).map(|_| ())
     }
 }
 
@@ -121,13 +127,13 @@ fn ttl_seconds(quiet: Duration, due: u64) -> u64 {
 
 /// Applies an action to `count` leases, and returns the largest TTL in the responses.
 fn pass(
-    action: Action,
+    action: LeaseAction,
     first: u64,
     count: u64,
-    target: &Target,
+    target: &TargetCluster,
     places: &[Address],
 ) -> Result<u64, CommandError> {
-    let mut pass = Pass::new(action, first, count, PASS_CLIENTS);
+    let mut pass = BulkLeaseWorkload::new(action, first, count, PASS_CLIENTS);
     let load = complete(&mut pass, target, places, PASS_CLIENTS);
     match load.failures.iter().next() {
         None => Ok(pass.ttl_seconds),

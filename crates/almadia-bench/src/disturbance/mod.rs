@@ -17,12 +17,12 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 
 use super::engine::load::{self, Load, Plan, Window};
-use super::flags::SingleFlags;
-use super::slice::{Sample, complete, sample_at};
-use super::target::Target;
-use super::workload::Spec;
+use super::flags::WorkloadSpecificFlags;
+use super::slice::{UsageSample, complete, sample_at};
+use super::target::TargetCluster;
+use super::workload::WorkloadSpec;
 use super::workload::plain::SimpleWorkload;
-use super::workload::preload::{LimitedWorkload, UntilStopped};
+use super::workload::preload::{LimitedWorkload, StoppableWorkload};
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
 use almadia_client::global::Address;
@@ -48,7 +48,7 @@ pub enum Disturbance {
 
 impl Disturbance {
     /// Returns the name shown in tables.
-    pub fn name(self, flags: &SingleFlags) -> String {
+    pub fn name(self, flags: &WorkloadSpecificFlags) -> String {
         match self {
             Self::Compaction => format!("compaction of {} revisions", flags.revisions),
             Self::LeaseExpiry => format!("{} of {} leases expire", flags.leases_due, flags.leases),
@@ -57,7 +57,7 @@ impl Disturbance {
     }
 
     /// Creates the driver that runs all rounds against one cluster. `seed` must differ between runs.
-    pub fn of(self, flags: &SingleFlags, seed: u64) -> Box<dyn DisturbanceDriver> {
+    pub fn of(self, flags: &WorkloadSpecificFlags, seed: u64) -> Box<dyn DisturbanceDriver> {
         match self {
             Self::Compaction => Box::new(compaction::Compaction::new(flags.revisions)),
             Self::LeaseExpiry => {
@@ -80,7 +80,7 @@ pub trait DisturbanceDriver {
     /// Runs the disturbance to completion.
     fn disturb(&mut self, course: &DisturbanceRun<'_>) -> Result<DisturbanceResult, CommandError>;
     /// Removes the data that the driver created, after the last round.
-    fn clean_up(&mut self, _target: &Target, _places: &[Address]) -> Result<(), CommandError> {
+    fn clean_up(&mut self, _target: &TargetCluster, _places: &[Address]) -> Result<(), CommandError> {
         Ok(())
     }
 }
@@ -118,13 +118,13 @@ impl DisturbanceResult {
 /// The parameters of one disturbance run against one cluster.
 pub struct DisturbanceRun<'a> {
     /// The cluster under test.
-    pub target: &'a Target,
+    pub target: &'a TargetCluster,
     /// The runtime for calls to the cluster.
     pub foreground: &'a Foreground,
     /// The address of each connection of the writing clients.
     pub places: Vec<Address>,
     /// The workload.
-    pub spec: Spec,
+    pub spec: WorkloadSpec,
     /// The number of writing clients.
     pub clients: usize,
     /// Writes per second, or `None` for closed-loop load.
@@ -141,15 +141,18 @@ pub struct DisturbanceRun<'a> {
 
 /// CPU time samples at the phase boundaries, and the result of the disturbance.
 struct PhaseSamples {
-    quiet: Sample,
-    disturbed: Sample,
-    end: Sample,
+    quiet: UsageSample,
+    disturbed: UsageSample,
+    end: UsageSample,
     done: DisturbanceResult,
 }
 
 impl DisturbanceRun<'_> {
     /// Runs the setup, the baseline measurement and the disturbance.
-    pub fn run(&self, disturber: &mut dyn DisturbanceDriver) -> Result<Outcome, CommandError> {
+    pub fn run(
+        &self,
+        disturber: &mut dyn DisturbanceDriver,
+    ) -> Result<DisturbanceMeasurements, CommandError> {
         disturber.prepare(self)?;
         let from = Instant::now();
         let plan = Plan {
@@ -163,7 +166,7 @@ impl DisturbanceRun<'_> {
             keep_calls: true,
         };
         let stop = AtomicBool::new(false);
-        let mut calls = UntilStopped::new(self.puts(self.clients), &stop);
+        let mut calls = StoppableWorkload::new(self.puts(self.clients), &stop);
         std::thread::scope(|scope| {
             let running = scope.spawn(|| load::run_as(self.target.token(), &plan, &mut calls));
             let marks = self.observe(disturber);
@@ -171,7 +174,7 @@ impl DisturbanceRun<'_> {
             let load = running
                 .join()
                 .map_err(|_| CommandError::failed("the load generator panicked"))?;
-            Ok(Outcome::of(&load, &marks?))
+            Ok(DisturbanceMeasurements::of(&load, &marks?))
         })
     }
 
@@ -214,7 +217,7 @@ impl DisturbanceRun<'_> {
 
 /// Write statistics for one phase.
 #[derive(Clone, Debug)]
-pub struct Phase {
+pub struct PhaseStatistics {
     /// Number of writes acknowledged during the phase.
     pub operations: u64,
     /// Write latencies in nanoseconds.
@@ -227,11 +230,11 @@ pub struct Phase {
 
 /// The measurements of one disturbance run.
 #[derive(Clone, Debug)]
-pub struct Outcome {
+pub struct DisturbanceMeasurements {
     /// The baseline phase.
-    pub before: Phase,
+    pub before: PhaseStatistics,
     /// The disturbed phase.
-    pub during: Phase,
+    pub during: PhaseStatistics,
     /// Duration of the disturbance, or `None` if it was abandoned.
     pub done_after: Option<Duration>,
     /// CPU time of the load generator per write, in microseconds.
@@ -242,7 +245,7 @@ pub struct Outcome {
     pub is_wrong: bool,
 }
 
-impl Outcome {
+impl DisturbanceMeasurements {
     fn of(load: &Load, marks: &PhaseSamples) -> Self {
         let moments = [marks.quiet.at, marks.disturbed.at, marks.end.at];
         let [mut before, mut during] = split(&load.calls, moments);
@@ -268,9 +271,9 @@ impl Outcome {
     }
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for DisturbanceMeasurements {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let p99_ms = |phase: &Phase| phase.latencies_ns.value_at_quantile(0.99) as f64 / 1e6;
+        let p99_ms = |phase: &PhaseStatistics| phase.latencies_ns.value_at_quantile(0.99) as f64 / 1e6;
         write!(
             f,
             "p99 {:.2} ms before, {:.2} ms during, ",
@@ -286,7 +289,7 @@ impl fmt::Display for Outcome {
 
 /// Splits calls, given as start and end times, into those before and during the disturbance. A call in flight when the
 /// disturbance begins counts as disturbed, because it may be delayed by it.
-fn split(calls: &[(Instant, Instant)], [from, begin, end]: [Instant; 3]) -> [Phase; 2] {
+fn split(calls: &[(Instant, Instant)], [from, begin, end]: [Instant; 3]) -> [PhaseStatistics; 2] {
     let phase = |from: Instant, until: Instant, belongs: &dyn Fn(Instant, Instant) -> bool| {
         let mut latencies_ns = Load::empty().latencies_ns;
         let mut operations = 0;
@@ -296,7 +299,7 @@ fn split(calls: &[(Instant, Instant)], [from, begin, end]: [Instant; 3]) -> [Pha
                 latencies_ns.saturating_record((*ended - *began).as_nanos() as u64);
             }
         }
-        Phase {
+        PhaseStatistics {
             operations,
             latencies_ns,
             seconds: until.saturating_duration_since(from).as_secs_f64(),
@@ -309,7 +312,7 @@ fn split(calls: &[(Instant, Instant)], [from, begin, end]: [Instant; 3]) -> [Pha
     ]
 }
 
-fn used(before: &Sample, after: &Sample) -> Option<Duration> {
+fn used(before: &UsageSample, after: &UsageSample) -> Option<Duration> {
     let (before, after) = before.servers.zip(after.servers)?;
     Some(after.cpu.saturating_sub(before.cpu))
 }
@@ -351,16 +354,16 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         let outcome = |is_complete| {
             let marks = PhaseSamples {
-                quiet: Sample::idle(at(0)),
-                disturbed: Sample::idle(at(10)),
-                end: Sample::idle(at(50)),
+                quiet: UsageSample::idle(at(0)),
+                disturbed: UsageSample::idle(at(10)),
+                end: UsageSample::idle(at(50)),
                 done: DisturbanceResult {
                     at: at(30),
                     is_complete,
                     failures: BTreeMap::new(),
                 },
             };
-            Outcome::of(&Load::empty(), &marks)
+            DisturbanceMeasurements::of(&Load::empty(), &marks)
         };
         let (done, given_up) = (outcome(true), outcome(false));
         assert_eq!(done.done_after, Some(Duration::from_millis(20)));

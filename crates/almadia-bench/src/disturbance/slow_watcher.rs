@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{DisturbanceDriver, DisturbanceResult, DisturbanceRun};
-use crate::watchers::{self, Expected, SharedWatchState, WatchOptions};
+use crate::watchers::{self, ExpectedEvents, SharedWatchState, WatchOptions};
 use crate::workload::{KEY_PREFIX, KEY_PREFIX_END};
 use almadia_client::error::CommandError;
 
@@ -58,8 +58,8 @@ impl DisturbanceDriver for SlowWatcher {
                 DisturbanceResult::now()
             };
             let expected = match is_given_up {
-                true => Expected::Nothing,
-                false => Expected::UpTo(newest),
+                true => ExpectedEvents::Nothing,
+                false => ExpectedEvents::UpTo(newest),
             };
             board.expected.set(expected).expect("set nowhere else");
             let events = listening

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::{Outcome, Phase};
+use super::{DisturbanceMeasurements, PhaseStatistics};
 use crate::report::{markdown, number};
 use crate::statistics::{median, ratio};
 
@@ -30,24 +30,24 @@ const FIGURES: [(&str, &str); FIGURES_COUNT] = [
 type MetricValues = [Option<f64>; FIGURES_COUNT];
 
 /// The results of one disturbance.
-pub struct Cell {
+pub struct DisturbanceReport {
     name: String,
     clients: usize,
-    sides: Vec<Side>,
+    sides: Vec<ClusterResult>,
     /// The first cluster's metrics divided by the second's, if two are compared.
     ratios: Option<MetricValues>,
 }
 
-struct Side {
+struct ClusterResult {
     name: String,
     figures: MetricValues,
     failures: BTreeMap<String, u64>,
     is_wrong: bool,
 }
 
-impl Cell {
+impl DisturbanceReport {
     /// Aggregates all rounds of each cluster into medians, and medians of the ratios between paired rounds.
-    pub fn new(name: String, clients: usize, outcomes: Vec<(String, Vec<Outcome>)>) -> Self {
+    pub fn new(name: String, clients: usize, outcomes: Vec<(String, Vec<DisturbanceMeasurements>)>) -> Self {
         let each: Vec<Vec<MetricValues>> = outcomes
             .iter()
             .map(|(_, rounds)| rounds.iter().map(figures).collect())
@@ -65,7 +65,7 @@ impl Cell {
             name,
             clients,
             sides: sides
-                .map(|((name, rounds), figures)| Side::new(name, &rounds, medians(figures)))
+                .map(|((name, rounds), figures)| ClusterResult::new(name, &rounds, medians(figures)))
                 .collect(),
             ratios,
         }
@@ -78,8 +78,8 @@ impl Cell {
     }
 }
 
-impl Side {
-    fn new(name: String, rounds: &[Outcome], figures: MetricValues) -> Self {
+impl ClusterResult {
+    fn new(name: String, rounds: &[DisturbanceMeasurements], figures: MetricValues) -> Self {
         let mut failures = BTreeMap::new();
         for (reason, count) in rounds.iter().flat_map(|round| &round.failures) {
             *failures.entry(reason.clone()).or_default() += count;
@@ -93,10 +93,11 @@ impl Side {
     }
 }
 
-fn figures(outcome: &Outcome) -> MetricValues {
-    let both = |figure: &dyn Fn(&Phase) -> Option<f64>| [&outcome.before, &outcome.during].map(figure);
+fn figures(outcome: &DisturbanceMeasurements) -> MetricValues {
+    let both =
+        |figure: &dyn Fn(&PhaseStatistics) -> Option<f64>| [&outcome.before, &outcome.during].map(figure);
     let quantile = |quantile: f64| {
-        move |phase: &Phase| {
+        move |phase: &PhaseStatistics| {
             let has_any = !phase.latencies_ns.is_empty();
             has_any.then(|| phase.latencies_ns.value_at_quantile(quantile) as f64 / 1e6)
         }
@@ -133,7 +134,7 @@ fn medians(each: &[MetricValues]) -> MetricValues {
 }
 
 /// Formats all disturbances as one table.
-pub fn table(cells: &[Cell]) -> String {
+pub fn table(cells: &[DisturbanceReport]) -> String {
     let mut header = vec!["disturbance", "clients", "side"];
     header.extend(FIGURES.map(|(title, _)| title));
     header.push("failed");
@@ -179,7 +180,7 @@ fn row(
 }
 
 /// Formats the errors, one line per reason. Returns an empty string if there are none.
-pub fn failures(cells: &[Cell]) -> String {
+pub fn failures(cells: &[DisturbanceReport]) -> String {
     let mut text = String::new();
     for cell in cells {
         for side in &cell.sides {
@@ -192,15 +193,15 @@ pub fn failures(cells: &[Cell]) -> String {
 }
 
 /// Formats all disturbances as JSON.
-pub fn json(cells: &[Cell]) -> Value {
-    let of_side = |side: &Side| {
+pub fn json(cells: &[DisturbanceReport]) -> Value {
+    let of_side = |side: &ClusterResult| {
         json!({
             "name": side.name,
             "figures": figures_json(&side.figures),
             "failures": side.failures,
         })
     };
-    let of_cell = |cell: &Cell| {
+    let of_cell = |cell: &DisturbanceReport| {
         json!({
             "disturbance": cell.name,
             "clients": cell.clients,
@@ -225,18 +226,18 @@ mod tests {
     use crate::engine::load::Load;
     use std::time::Duration;
 
-    fn outcome(during_ms: u64, is_wrong: bool) -> Outcome {
+    fn outcome(during_ms: u64, is_wrong: bool) -> DisturbanceMeasurements {
         let phase = |operations, ms: u64| {
             let mut latencies_ns = Load::empty().latencies_ns;
             latencies_ns.saturating_record_n(ms * 1_000_000, operations);
-            Phase {
+            PhaseStatistics {
                 operations,
                 latencies_ns,
                 seconds: 2.0,
                 server_cpu: Some(Duration::from_millis(10)),
             }
         };
-        Outcome {
+        DisturbanceMeasurements {
             before: phase(1_000, 2),
             during: phase(500, during_ms),
             done_after: Some(Duration::from_millis(2_500)),
@@ -250,7 +251,7 @@ mod tests {
     fn reports_metrics_before_and_during_disturbance() {
         let rounds = |during_ms| vec![outcome(during_ms, false), outcome(during_ms, false)];
         let sides = vec![("a".to_owned(), rounds(4)), ("b".to_owned(), rounds(16))];
-        let cell = Cell::new("compaction".to_owned(), 64, sides);
+        let cell = DisturbanceReport::new("compaction".to_owned(), 64, sides);
         assert!(!cell.is_wrong());
         let json = json(std::slice::from_ref(&cell));
         let of = |path: &str| json[0].pointer(path).and_then(Value::as_f64).expect("a number");
@@ -267,8 +268,8 @@ mod tests {
 
     #[test]
     fn disturbance_driver_errors_fail_the_run() {
-        let cell = Cell::new("x".to_owned(), 1, vec![("a".to_owned(), vec![outcome(1, true)])]);
+        let cell = DisturbanceReport::new("x".to_owned(), 1, vec![("a".to_owned(), vec![outcome(1, true)])]);
         assert!(cell.is_wrong());
-        assert!(Cell::new("x".to_owned(), 1, vec![("a".to_owned(), Vec::new())]).is_wrong());
+        assert!(DisturbanceReport::new("x".to_owned(), 1, vec![("a".to_owned(), Vec::new())]).is_wrong());
     }
 }

@@ -1,14 +1,14 @@
 //! Implements the load generator's HTTP/2 connection as a state machine without I/O.
 //!
 //! Many calls are in flight at once. All calls that become due in one iteration are sent in one write, and each read
-//! consumes all available bytes. A stream carries one call, or stays open for many messages (`Style`). Our flow-control
+//! consumes all available bytes. A stream carries one call, or stays open for many messages (`StreamingMode`). Our flow-control
 //! windows are as large as possible; the server's are respected. It never blocks or inspects messages.
 
 use std::collections::VecDeque;
 
 use super::frame::{self, FrameHeader};
 use super::hpack::{self, Trailers};
-use super::method::{Method, OpenStream, Style, split_message};
+use super::method::{Method, OpenStream, StreamingMode, split_message};
 
 #[doc(hidden)]
 pub use self::CallEvent as Finished;
@@ -132,10 +132,10 @@ impl Connection {
     /// Starts a call for `client`, or sends the next message on its open stream. The bytes are queued in `outgoing`.
     pub fn start(&mut self, client: usize, method: Method, message: &[u8]) {
         assert!(self.can_start(message.len()), "the caller has asked");
-        if method.style != Style::Subscription {
+        if method.style != StreamingMode::Subscription {
             self.bodies[client].clear();
         }
-        if method.style == Style::Unary {
+        if method.style == StreamingMode::Unary {
             let stream = self.begin_stream(client, method.path);
             self.write_message(stream, message, true);
             return;
@@ -451,7 +451,7 @@ impl Connection {
             return;
         };
         // Between two calls no client waits on an exchange: the next call opens a new stream.
-        if open.is_awaited || open.style == Style::Subscription {
+        if open.is_awaited || open.style == StreamingMode::Subscription {
             let failure = failure.or_else(|| Some("the server ended the stream".to_owned()));
             self.finished.push(CallEvent { client, failure });
         }

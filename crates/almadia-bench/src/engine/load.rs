@@ -11,8 +11,11 @@ use hdrhistogram::Histogram;
 use super::connection::CallEvent;
 use super::method::Method;
 use super::socket::{Socket, SocketError, wait};
-use crate::workload::values::Random;
+use crate::workload::values::SplitMix64;
 use almadia_client::global::Address;
+
+#[doc(hidden)]
+pub use self::ResponseClass as Verdict;
 
 /// Maximum time to wait for outstanding responses after the run ends.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -27,7 +30,7 @@ const FAILURE_KINDS_MAX: usize = 32;
 
 /// The classification of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ResponseClass {
     /// A successful operation, which is included in the results.
     Counted,
     /// A setup call, which is not counted.
@@ -42,7 +45,7 @@ pub trait Workload: Send {
     /// Returns `None` when there are no more calls.
     fn request(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> Option<Method>;
     /// Checks the response to the last request of `client`.
-    fn answer(&mut self, client: usize, answer: &[u8]) -> Verdict;
+    fn answer(&mut self, client: usize, answer: &[u8]) -> ResponseClass;
     /// Returns the maximum request size.
     fn message_bytes_max(&self) -> usize;
 }
@@ -130,7 +133,7 @@ impl Load {
 
 /// How the calls of a fixed rate are distributed over time.
 #[derive(Clone, Copy, Debug, Default, clap::ValueEnum)]
-pub(crate) enum Arrivals {
+pub(crate) enum ArrivalDistribution {
     /// At equal intervals.
     #[default]
     Even,
@@ -145,7 +148,7 @@ pub fn run(plan: &Plan, workload: &mut dyn Workload) -> Load {
 
 /// Like [`run`], with an auth token in every call.
 pub(crate) fn run_as(token: Option<&str>, plan: &Plan, workload: &mut dyn Workload) -> Load {
-    Runner::new(token, plan, workload).run()
+    LoadRunner::new(token, plan, workload).run()
 }
 
 /// Like [`run_as`], with the given arrival distribution. `seed` determines the random inter-arrival times.
@@ -153,19 +156,19 @@ pub(crate) fn run_with_arrivals(
     token: Option<&str>,
     plan: &Plan,
     workload: &mut dyn Workload,
-    arrivals: Arrivals,
+    arrivals: ArrivalDistribution,
     seed: u64,
 ) -> Load {
-    let poisson = matches!(arrivals, Arrivals::Poisson).then_some(Random(seed));
-    Runner {
+    let poisson = matches!(arrivals, ArrivalDistribution::Poisson).then_some(SplitMix64(seed));
+    LoadRunner {
         poisson,
-        ..Runner::new(token, plan, workload)
+        ..LoadRunner::new(token, plan, workload)
     }
     .run()
 }
 
 /// A connection and its clients.
-struct Link {
+struct LoadConnection {
     address: Address,
     socket: Option<Socket>,
     reconnect_at: Instant,
@@ -175,16 +178,16 @@ struct Link {
     began: Vec<Instant>,
 }
 
-struct Runner<'a> {
+struct LoadRunner<'a> {
     token: Option<&'a str>,
     plan: &'a Plan,
     workload: &'a mut dyn Workload,
-    links: Vec<Link>,
+    links: Vec<LoadConnection>,
     /// The next call's scheduled time and the interval between calls, in fixed-rate mode.
     due: Instant,
     interval: Duration,
     /// The RNG for Poisson arrivals.
-    poisson: Option<Random>,
+    poisson: Option<SplitMix64>,
     next_link: usize,
     is_exhausted: bool,
     message: Vec<u8>,
@@ -192,14 +195,14 @@ struct Runner<'a> {
     load: Load,
 }
 
-impl<'a> Runner<'a> {
+impl<'a> LoadRunner<'a> {
     fn new(token: Option<&'a str>, plan: &'a Plan, workload: &'a mut dyn Workload) -> Self {
         assert!(!plan.connections.is_empty(), "a run needs a connection");
         let now = Instant::now();
-        let mut links: Vec<Link> = plan
+        let mut links: Vec<LoadConnection> = plan
             .connections
             .iter()
-            .map(|address| Link::new(address, now))
+            .map(|address| LoadConnection::new(address, now))
             .collect();
         let links_count = links.len();
         for client in 0..plan.clients {
@@ -234,7 +237,7 @@ impl<'a> Runner<'a> {
                 self.issue(now);
             }
             self.write();
-            let outstanding = self.links.iter().map(Link::outstanding).sum::<usize>();
+            let outstanding = self.links.iter().map(LoadConnection::outstanding).sum::<usize>();
             if outstanding == 0 && self.is_over(now) {
                 break;
             }
@@ -278,7 +281,7 @@ impl<'a> Runner<'a> {
                 self.begin(link, due);
                 self.due += self
                     .interval
-                    .mul_f64(self.poisson.as_mut().map_or(1.0, Random::exponential));
+                    .mul_f64(self.poisson.as_mut().map_or(1.0, SplitMix64::exponential));
             }
             return;
         }
@@ -375,9 +378,9 @@ impl<'a> Runner<'a> {
         let socket = link.socket.as_mut().expect("an answer came from it");
         let answer = socket.connection().answer(finished.client);
         match self.workload.answer(finished.client * count + at, answer) {
-            Verdict::Counted => self.count(began, now),
-            Verdict::Prepared => {}
-            Verdict::Wrong(reason) => self.load.note_failure(reason, u64::from(is_counted)),
+            ResponseClass::Counted => self.count(began, now),
+            ResponseClass::Prepared => {}
+            ResponseClass::Wrong(reason) => self.load.note_failure(reason, u64::from(is_counted)),
         }
     }
 
@@ -426,7 +429,7 @@ impl<'a> Runner<'a> {
     }
 }
 
-impl Link {
+impl LoadConnection {
     fn new(address: &Address, now: Instant) -> Self {
         Self {
             address: address.clone(),

@@ -2,18 +2,21 @@
 //!
 //! This module performs no I/O.
 
+#[doc(hidden)]
+pub use self::StreamingMode as Style;
+
 /// A gRPC method's path and streaming mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Method {
     /// `/package.Service/Method`.
     pub path: &'static str,
     /// The method's streaming mode.
-    pub style: Style,
+    pub style: StreamingMode,
 }
 
 /// The streaming mode of a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Style {
+pub enum StreamingMode {
     /// One request and one response per stream.
     Unary,
     /// All calls of a client share a stream that stays open; each message has one response.
@@ -27,7 +30,7 @@ impl Method {
     pub const fn unary(path: &'static str) -> Self {
         Self {
             path,
-            style: Style::Unary,
+            style: StreamingMode::Unary,
         }
     }
 
@@ -35,7 +38,7 @@ impl Method {
     pub const fn exchange(path: &'static str) -> Self {
         Self {
             path,
-            style: Style::Exchange,
+            style: StreamingMode::Exchange,
         }
     }
 
@@ -43,7 +46,7 @@ impl Method {
     pub const fn subscription(path: &'static str) -> Self {
         Self {
             path,
-            style: Style::Subscription,
+            style: StreamingMode::Subscription,
         }
     }
 }
@@ -54,7 +57,7 @@ pub struct OpenStream {
     /// The stream ID.
     pub number: u32,
     /// The streaming mode, which is never `Unary`.
-    pub style: Style,
+    pub style: StreamingMode,
     /// The remaining send window in bytes.
     pub send_window: i64,
     /// Bytes received since the receive window was last replenished.
@@ -65,7 +68,7 @@ pub struct OpenStream {
 
 impl OpenStream {
     /// Creates a stream with the given initial send window.
-    pub fn new(number: u32, style: Style, send_window: i64) -> Self {
+    pub fn new(number: u32, style: StreamingMode, send_window: i64) -> Self {
         Self {
             number,
             style,

@@ -44,7 +44,7 @@ pub enum SocketError {
 /// A connection and its socket.
 #[derive(Debug)]
 pub struct Socket {
-    wire: Wire,
+    wire: SocketTransport,
     connection: Connection,
     incoming: Vec<u8>,
     incoming_len: usize,
@@ -53,7 +53,7 @@ pub struct Socket {
 
 /// The underlying transport.
 #[derive(Debug)]
-enum Wire {
+enum SocketTransport {
     Plain(TcpStream),
     Tls(Box<TlsSocket>),
 }
@@ -155,8 +155,8 @@ impl Socket {
 impl AsFd for Socket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match &self.wire {
-            Wire::Plain(stream) => stream.as_fd(),
-            Wire::Tls(secured) => secured.stream.get_ref().as_fd(),
+            SocketTransport::Plain(stream) => stream.as_fd(),
+            SocketTransport::Tls(secured) => secured.stream.get_ref().as_fd(),
         }
     }
 }
@@ -188,13 +188,13 @@ pub fn wait<'a>(sockets: impl Iterator<Item = Option<&'a Socket>>, sleep: Durati
     each.filter(|(_, fd)| is_readable(fd)).map(|(at, _)| at).collect()
 }
 
-fn connect_one(resolved: &SocketAddr, address: &Address) -> std::io::Result<Wire> {
+fn connect_one(resolved: &SocketAddr, address: &Address) -> std::io::Result<SocketTransport> {
     let stream = TcpStream::connect_timeout(resolved, CONNECT_MAX)?;
     stream.set_nodelay(true)?;
     let wire = if address.is_tls {
-        Wire::Tls(Box::new(shake_hands(stream.try_clone()?, address)?))
+        SocketTransport::Tls(Box::new(shake_hands(stream.try_clone()?, address)?))
     } else {
-        Wire::Plain(stream.try_clone()?)
+        SocketTransport::Plain(stream.try_clone()?)
     };
     stream.set_nonblocking(true)?;
     Ok(wire)
@@ -222,7 +222,7 @@ fn shake_hands(mut stream: TcpStream, address: &Address) -> std::io::Result<TlsS
     Ok(TlsSocket { stream, session })
 }
 
-impl Wire {
+impl SocketTransport {
     fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
         match self {
             Self::Plain(stream) => stream.read(into),

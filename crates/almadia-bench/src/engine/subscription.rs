@@ -41,8 +41,8 @@ pub(crate) fn run_as(
 ) {
     assert!(!connections.is_empty(), "streams need a connection");
     let count = connections.len();
-    let mut lines: Vec<Line> = (0..count)
-        .map(|at| Line::new(at, count, streams, subscriber))
+    let mut lines: Vec<SubscriptionConnection> = (0..count)
+        .map(|at| SubscriptionConnection::new(at, count, streams, subscriber))
         .collect();
     for (line, address) in lines.iter_mut().zip(connections) {
         match Socket::connect(address, line.streams.len()) {
@@ -66,7 +66,7 @@ pub(crate) fn run_as(
 }
 
 /// A connection and its streams.
-struct Line {
+struct SubscriptionConnection {
     socket: Option<Socket>,
     /// The index by which the subscriber identifies each stream.
     streams: Vec<usize>,
@@ -74,7 +74,7 @@ struct Line {
     unsent: VecDeque<(usize, Vec<u8>)>,
 }
 
-impl Line {
+impl SubscriptionConnection {
     fn new(at: usize, count: usize, streams: usize, subscriber: &mut dyn Subscriber) -> Self {
         let streams: Vec<usize> = (at..streams).step_by(count).collect();
         let mut unsent = VecDeque::new();

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::objects::stamp_of;
-use crate::message::Change;
-use crate::workload::values::Random;
+use crate::message::DetailedEvent;
+use crate::workload::values::SplitMix64;
 
 /// The number of revisions whose fingerprints are kept, in 32 MiB. A report for an earlier revision fails the check.
 const REVISIONS_MAX: u64 = 1 << 23;
@@ -23,7 +23,7 @@ pub fn fingerprint(key: &[u8], stamp: Option<u64>, previous_revision: u64) -> u3
     let words = words.iter().map(|word| u64::from_le_bytes(*word));
     let rest = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
     let all = words.chain([rest, stamp.unwrap_or(u64::MAX), previous_revision]);
-    all.fold(0, |hash, word| Random(hash ^ word).next()) as u32
+    all.fold(0, |hash, word| SplitMix64(hash ^ word).next()) as u32
 }
 
 /// The reasons why the check has failed.
@@ -114,7 +114,7 @@ impl WatchCheck {
     }
 
     /// Checks the events of one watch response, which never splits a revision.
-    pub fn receive<'a>(&mut self, watcher: usize, changes: impl Iterator<Item = Change<'a>>) {
+    pub fn receive<'a>(&mut self, watcher: usize, changes: impl Iterator<Item = DetailedEvent<'a>>) {
         let mut changes = changes.peekable();
         while let Some(revision) = changes.peek().map(|change| change.pair.mod_revision) {
             let (mut sum, mut growth) = (0_u32, 0);
@@ -217,12 +217,12 @@ impl WatchCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::Pair;
+    use crate::message::KeyValueRef;
 
-    fn put(key: &'static [u8], mod_revision: u64, previous_revision: u64) -> Change<'static> {
-        Change {
+    fn put(key: &'static [u8], mod_revision: u64, previous_revision: u64) -> DetailedEvent<'static> {
+        DetailedEvent {
             is_delete: false,
-            pair: Pair {
+            pair: KeyValueRef {
                 key,
                 mod_revision,
                 value: &[],
@@ -235,7 +235,7 @@ mod tests {
     fn check_requires_complete_ordered_history() {
         // Revision 12 is another client's, and at 14 a lease expires.
         let writes @ [a, b, c] = [put(b"a", 11, 0), put(b"b", 13, 5), put(b"a", 15, 11)];
-        let expiry = Change {
+        let expiry = DetailedEvent {
             is_delete: true,
             ..put(b"e", 14, 6)
         };

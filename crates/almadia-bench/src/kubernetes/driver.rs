@@ -6,19 +6,19 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
 use almadia_client::global::Output;
-use almadia_client::output::Reader;
+use almadia_client::output::StdoutState;
 
 use super::check::WatchCheck;
 use super::dialer::is_unauthenticated;
-use super::measurements::{Completion, Measurements};
+use super::measurements::{CompletionStatus, Measurements};
 use super::pool::ConnectionPool;
-use super::requests::{Action, Outcome, Request, StorageClient};
+use super::requests::{Request, RequestOperation, RequestOutcome, StorageClient};
 use super::schedule::Schedule;
-use super::setup::Listing;
+use super::setup::ListResult;
 use super::watch::ApiServerWatch;
 use super::{KubernetesArguments, report};
 use crate::engine::socket::wait;
-use crate::target::Target;
+use crate::target::TargetCluster;
 
 /// The thread wakes once per tick instead of once per message, which saves most system calls. A request is sent, and its
 /// response is read, up to one tick late.
@@ -42,21 +42,21 @@ const LOGIN_PAUSE: Duration = Duration::from_secs(1);
 const MESSAGE_OVERHEAD_BYTES: usize = 1024;
 
 /// The connections and the state of a run.
-pub struct Driver<'a> {
+pub struct LoadDriver<'a> {
     arguments: &'a KubernetesArguments,
-    target: &'a mut Target,
+    target: &'a mut TargetCluster,
     foreground: &'a Foreground,
     next_login: Duration,
     first_stamp: u64,
     schedule: Schedule<'a>,
     pool: ConnectionPool,
     watches: Vec<ApiServerWatch>,
-    progress: Progress<'a>,
+    progress: RunState<'a>,
     message: Vec<u8>,
 }
 
 /// The run state that is updated by responses.
-struct Progress<'a> {
+struct RunState<'a> {
     storage: StorageClient<'a>,
     /// Requests awaiting a retry, each with its earliest retry time.
     retries: VecDeque<(Request, Duration)>,
@@ -64,13 +64,13 @@ struct Progress<'a> {
     check: WatchCheck,
 }
 
-impl<'a> Driver<'a> {
+impl<'a> LoadDriver<'a> {
     /// Waits until all watches and at least one endpoint are connected.
     pub fn connect(
         arguments: &'a KubernetesArguments,
-        target: &'a mut Target,
+        target: &'a mut TargetCluster,
         foreground: &'a Foreground,
-        listing: &Listing,
+        listing: &ListResult,
     ) -> Result<Self, CommandError> {
         let first_stamp = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -88,7 +88,7 @@ impl<'a> Driver<'a> {
             first_stamp,
             schedule: Schedule::new(arguments, first_stamp),
             watches: (0..watchers_count).map(ApiServerWatch::new).collect(),
-            progress: Progress {
+            progress: RunState {
                 storage: StorageClient::new(arguments, listing.cache.clone(), listing.revision, first_stamp),
                 retries: VecDeque::new(),
                 measurements: Measurements::new(),
@@ -123,7 +123,7 @@ impl<'a> Driver<'a> {
             self.read(start);
 
             let now = start.elapsed();
-            let Progress {
+            let RunState {
                 retries,
                 measurements,
                 check,
@@ -146,7 +146,7 @@ impl<'a> Driver<'a> {
                 }
                 let backlog = now.saturating_sub(self.schedule.due().unwrap_or(now));
                 if report::print_interval(output, &measurements.end_interval(now), backlog, check)?
-                    == Reader::Gone
+                    == StdoutState::Gone
                 {
                     return Err(CommandError::failed(
                         "stopped, because standard output was closed",
@@ -177,7 +177,7 @@ impl<'a> Driver<'a> {
     }
 
     fn give_up(&mut self, now: Duration) {
-        let Progress {
+        let RunState {
             retries,
             measurements,
             ..
@@ -186,12 +186,12 @@ impl<'a> Driver<'a> {
             .checked_sub(BACKLOG_MAX)
             .and_then(|time| self.schedule.pop(time))
         {
-            measurements.record_request(request.kind(), Completion::Dropped, request.due, now);
+            measurements.record_request(request.kind(), CompletionStatus::Dropped, request.due, now);
         }
         retries.retain(|(request, _)| {
             let has_expired = now > request.due + RETRY_TIMEOUT;
             if has_expired {
-                measurements.record_request(request.kind(), Completion::Failed, request.due, now);
+                measurements.record_request(request.kind(), CompletionStatus::Failed, request.due, now);
             }
             !has_expired
         });
@@ -210,7 +210,7 @@ impl<'a> Driver<'a> {
     }
 
     fn next_request(&mut self, now: Duration) -> Option<Request> {
-        let Progress {
+        let RunState {
             storage,
             retries,
             check,
@@ -269,22 +269,23 @@ impl<'a> Driver<'a> {
     }
 }
 
-impl Progress<'_> {
+impl RunState<'_> {
     fn handle(&mut self, mut request: Request, response: Result<&[u8], &str>, now: Duration) {
         match response.map(|response| self.storage.interpret(&mut request, response)) {
-            Ok(Outcome::Written {
+            Ok(RequestOutcome::Written {
                 revision,
                 fingerprint,
             }) => self.check.acknowledge(revision, fingerprint),
-            Ok(Outcome::Done) => {}
-            Ok(Outcome::Conflict) => {
+            Ok(RequestOutcome::Done) => {}
+            Ok(RequestOutcome::Conflict) => {
                 self.measurements.record_conflict();
                 self.retries.push_front((request, now));
                 return;
             }
             // An earlier attempt, or the cluster itself, has compacted the revision.
             Err(reason)
-                if matches!(request.action, Action::Compact { .. }) && reason.ends_with("compacted") => {}
+                if matches!(request.action, RequestOperation::Compact { .. })
+                    && reason.ends_with("compacted") => {}
             Err(reason) => {
                 self.measurements.record_error(reason);
                 self.retries.push_back((request, now + RETRY_PAUSE));
@@ -292,6 +293,6 @@ impl Progress<'_> {
             }
         }
         self.measurements
-            .record_request(request.kind(), Completion::Succeeded, request.due, now);
+            .record_request(request.kind(), CompletionStatus::Succeeded, request.due, now);
     }
 }

@@ -46,7 +46,7 @@ impl RequestKind {
 
 /// The final status of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Completion {
+pub enum CompletionStatus {
     Succeeded,
     /// No attempt succeeded in time.
     Failed,
@@ -55,7 +55,7 @@ pub enum Completion {
 }
 
 /// The measurements for one period. Requests are attributed to the period in which they complete.
-pub struct Period {
+pub struct PeriodStatistics {
     pub start: Duration,
     pub end: Duration,
     /// Latencies by request type. Failed and dropped requests are included, so that they cannot improve a percentile.
@@ -74,7 +74,7 @@ pub struct Period {
     pub errors: BTreeMap<String, u64>,
 }
 
-impl Period {
+impl PeriodStatistics {
     fn new(start: Duration) -> Self {
         Self {
             start,
@@ -133,8 +133,8 @@ impl Period {
 /// The measurements of a run.
 pub struct Measurements {
     /// The aggregate of all finished intervals.
-    pub total: Period,
-    interval: Period,
+    pub total: PeriodStatistics,
+    interval: PeriodStatistics,
     /// When a write was last acknowledged; `None` once no more writes are expected.
     last_write: Option<Duration>,
 }
@@ -143,8 +143,8 @@ impl Measurements {
     /// Starts the first interval at time zero.
     pub fn new() -> Self {
         Self {
-            total: Period::new(Duration::ZERO),
-            interval: Period::new(Duration::ZERO),
+            total: PeriodStatistics::new(Duration::ZERO),
+            interval: PeriodStatistics::new(Duration::ZERO),
             last_write: Some(Duration::ZERO),
         }
     }
@@ -153,23 +153,23 @@ impl Measurements {
     pub fn record_request(
         &mut self,
         kind: RequestKind,
-        completion: Completion,
+        completion: CompletionStatus,
         due: Duration,
         now: Duration,
     ) {
         let latencies = self.interval.latencies_us.entry(kind).or_insert_with(histogram);
         latencies.saturating_record(now.saturating_sub(due).as_micros() as u64);
         match completion {
-            Completion::Succeeded if kind.is_write() => {
+            CompletionStatus::Succeeded if kind.is_write() => {
                 self.interval.writes_count += 1;
                 self.record_gap(now);
                 self.last_write = Some(now);
             }
-            Completion::Succeeded => {
+            CompletionStatus::Succeeded => {
                 self.interval.compactions_count += u64::from(kind == RequestKind::Compaction)
             }
-            Completion::Failed => self.interval.failed_count += 1,
-            Completion::Dropped => self.interval.dropped_count += 1,
+            CompletionStatus::Failed => self.interval.failed_count += 1,
+            CompletionStatus::Dropped => self.interval.dropped_count += 1,
         }
     }
 
@@ -200,11 +200,11 @@ impl Measurements {
     }
 
     /// Adds the current interval to the total, and returns it.
-    pub fn end_interval(&mut self, now: Duration) -> Period {
+    pub fn end_interval(&mut self, now: Duration) -> PeriodStatistics {
         self.record_gap(now);
         self.interval.end = now;
         self.total.append(&self.interval);
-        std::mem::replace(&mut self.interval, Period::new(now))
+        std::mem::replace(&mut self.interval, PeriodStatistics::new(now))
     }
 
     fn record_gap(&mut self, now: Duration) {
@@ -225,9 +225,9 @@ mod tests {
     fn write_gap_ends_only_on_acknowledged_write() {
         let at = Duration::from_secs;
         let mut measurements = Measurements::new();
-        measurements.record_request(RequestKind::PodUpdate, Completion::Succeeded, at(0), at(1));
-        measurements.record_request(RequestKind::Get, Completion::Succeeded, at(1), at(2));
-        measurements.record_request(RequestKind::PodUpdate, Completion::Dropped, at(1), at(3));
+        measurements.record_request(RequestKind::PodUpdate, CompletionStatus::Succeeded, at(0), at(1));
+        measurements.record_request(RequestKind::Get, CompletionStatus::Succeeded, at(1), at(2));
+        measurements.record_request(RequestKind::PodUpdate, CompletionStatus::Dropped, at(1), at(3));
         assert_eq!(measurements.end_interval(at(4)).gap_max, at(3));
         measurements.end_writes(at(6));
         measurements.end_interval(at(20));

@@ -22,9 +22,9 @@ use almadia_client::global::GlobalOptions;
 use almadia_client::login::LoginArguments;
 use almadia_client::output::Report;
 
-use self::driver::Driver;
+use self::driver::LoadDriver;
 pub use self::flags::KubernetesArguments;
-use crate::target::Target;
+use crate::target::TargetCluster;
 
 /// Runs the benchmark, printing per-interval statistics, and returns the summary.
 pub fn run(
@@ -33,7 +33,7 @@ pub fn run(
     login: &LoginArguments,
 ) -> Result<Report, CommandError> {
     let foreground = Foreground::new()?;
-    let mut target = Target::new("cluster", &global.endpoints, &[], global, login)?;
+    let mut target = TargetCluster::new("cluster", &global.endpoints, &[], global, login)?;
     // Reports wrong endpoints or credentials within --timeout, whereas the preload retries for minutes.
     foreground.block_on(target.revision())?;
     setup::preload(&target, arguments)?;
@@ -41,7 +41,7 @@ pub fn run(
     let listing = setup::list(&target, arguments, revision)?;
     foreground.block_on(target.log_in())?;
 
-    let driver = Driver::connect(arguments, &mut target, &foreground, &listing)?;
+    let driver = LoadDriver::connect(arguments, &mut target, &foreground, &listing)?;
     report::print_start(global.output, arguments, &listing)?;
     let (measurements, mut check) = driver.run(global.output)?;
     check.finish(|revision| setup::count(&target, revision).map_err(|error| error.to_string()));

@@ -1,7 +1,7 @@
 //! Defines the keys, counts and values of the simulated Kubernetes objects.
 
 use super::KubernetesArguments;
-use crate::workload::values::{Random, Values};
+use crate::workload::values::{SplitMix64, ValueSource};
 use crate::workload::{self, STAMP_BYTES};
 
 /// The prefix of all objects.
@@ -65,7 +65,12 @@ impl Resource {
         key.clear();
         workload::key(key, self.prefix(), number);
         key.push(b'-');
-        key.extend(Random(number).next().to_le_bytes().map(|byte| b'a' + byte % 26));
+        key.extend(
+            SplitMix64(number)
+                .next()
+                .to_le_bytes()
+                .map(|byte| b'a' + byte % 26),
+        );
     }
 
     /// Like `write_key`, but allocates.
@@ -120,7 +125,7 @@ impl RevisionCache {
 }
 
 /// Fills a value with `stamp` and random bytes. A compressible value is half random, so it cannot compress better than 2:1.
-pub fn fill_value(value: &mut [u8], stamp: u64, is_compressible: bool, random: &mut Random) {
+pub fn fill_value(value: &mut [u8], stamp: u64, is_compressible: bool, random: &mut SplitMix64) {
     let constant_len = if is_compressible {
         value.len() / 2
     } else {
@@ -129,7 +134,7 @@ pub fn fill_value(value: &mut [u8], stamp: u64, is_compressible: bool, random: &
     let (constant, rest) = value.split_at_mut(constant_len);
     constant.fill(b' ');
     constant[..STAMP_BYTES].copy_from_slice(&stamp.to_le_bytes());
-    Values::Random.fill(random, rest);
+    ValueSource::Random.fill(random, rest);
 }
 
 /// Returns the timestamp embedded in a value, or 0 if the value is too short.

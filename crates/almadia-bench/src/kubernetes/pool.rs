@@ -7,7 +7,7 @@ use super::requests::Request;
 use crate::engine::connection::CallEvent;
 use crate::engine::method::Method;
 use crate::engine::socket::Socket;
-use crate::target::Target;
+use crate::target::TargetCluster;
 
 /// Maximum in-flight requests per connection. Others go to another endpoint or wait, which counts as latency.
 const IN_FLIGHT_MAX: usize = 1024;
@@ -67,7 +67,7 @@ impl ConnectionPool {
     }
 
     /// Opens the missing connections, and collects connection errors.
-    pub fn reconnect(&mut self, target: &Target, failures: &mut Vec<String>) {
+    pub fn reconnect(&mut self, target: &TargetCluster, failures: &mut Vec<String>) {
         let all = self.endpoints.iter_mut().zip(&target.addresses);
         for (endpoint, address) in all.filter(|(endpoint, _)| endpoint.socket.is_none()) {
             match endpoint.dialer.poll(address, target.token()) {

@@ -5,14 +5,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use almadia_client::error::{CommandError, EXIT_FAILED};
 use almadia_client::global::Output;
-use almadia_client::output::{Reader, Report, print_on, size};
+use almadia_client::output::{Report, StdoutState, print_on, size};
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use super::check::{Violations, WatchCheck};
 use super::driver::BACKLOG_MAX;
-use super::measurements::{Measurements, Period};
-use super::setup::Listing;
+use super::measurements::{Measurements, PeriodStatistics};
+use super::setup::ListResult;
 use super::{KubernetesArguments, schedule};
 use crate::report::{markdown, number};
 
@@ -38,8 +38,8 @@ const QUANTILES: [(&str, f64); 4] = [
 pub fn print_start(
     output: Output,
     arguments: &KubernetesArguments,
-    listing: &Listing,
-) -> Result<Reader, CommandError> {
+    listing: &ListResult,
+) -> Result<StdoutState, CommandError> {
     let rate = schedule::writes_per_second(arguments.nodes);
     let text = format!(
         "Each API server listed {} objects ({}) within {:.1?}. Sending {rate} guarded writes/s.\n\n{}\n",
@@ -63,10 +63,10 @@ pub fn print_start(
 /// Prints the statistics of one interval. `backlog` is how long the next unsent request is overdue.
 pub fn print_interval(
     output: Output,
-    period: &Period,
+    period: &PeriodStatistics,
     backlog: Duration,
     check: &WatchCheck,
-) -> Result<Reader, CommandError> {
+) -> Result<StdoutState, CommandError> {
     let writes = period.write_latencies_us();
     let mut text = columns([
         format!("{:.1}", period.end.as_secs_f64()),
@@ -141,7 +141,7 @@ fn columns(cells: [impl std::fmt::Display; TIMELINE_HEADER.len()]) -> String {
     cells.map(|cell| format!("{cell:>10}")).join(" ")
 }
 
-fn latency_table(period: &Period) -> String {
+fn latency_table(period: &PeriodStatistics) -> String {
     let writes = period.write_latencies_us();
     let requests = period
         .latencies_us
@@ -163,7 +163,7 @@ fn latency_table(period: &Period) -> String {
     )
 }
 
-fn period_json(kind: &str, period: &Period, violations: &Violations) -> Value {
+fn period_json(kind: &str, period: &PeriodStatistics, violations: &Violations) -> Value {
     let requests = period
         .latencies_us
         .iter()
@@ -219,7 +219,7 @@ fn quantile_text(latencies_us: &Histogram<u64>, quantile: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::measurements::{Completion, RequestKind};
+    use super::super::measurements::{CompletionStatus, RequestKind};
     use super::*;
 
     #[test]
@@ -227,7 +227,12 @@ mod tests {
         let (mut measurements, mut violations) = (Measurements::new(), Violations::default());
         assert_eq!(summary(&measurements, &violations).exit_code, EXIT_FAILED);
         for now in [4_200, 123_000].map(Duration::from_micros) {
-            measurements.record_request(RequestKind::PodCreate, Completion::Succeeded, Duration::ZERO, now);
+            measurements.record_request(
+                RequestKind::PodCreate,
+                CompletionStatus::Succeeded,
+                Duration::ZERO,
+                now,
+            );
             measurements.end_interval(now);
         }
         let report = summary(&measurements, &violations);

@@ -11,14 +11,14 @@ use super::measurements::RequestKind;
 use super::objects::{Resource, RevisionCache, fill_value, stamp_of};
 use crate::engine::method::Method;
 use crate::message;
-use crate::workload::values::Random;
+use crate::workload::values::SplitMix64;
 
 /// kube-apiserver attaches this many events to one lease, and then grants another.
 const LEASE_EVENTS_MAX: u64 = 1000;
 
 /// The operation of a request. Objects are identified by resource and number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum RequestOperation {
     Put(Resource, u64),
     Delete(Resource, u64),
     Get(Resource, u64),
@@ -29,7 +29,7 @@ pub enum Action {
 /// The state of a request, which is preserved across retries.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
-    pub action: Action,
+    pub action: RequestOperation,
     pub due: Duration,
     /// The expected mod revision, set on the first attempt. Retries reuse it, so the write is applied at most once.
     guard: Option<u64>,
@@ -37,7 +37,7 @@ pub struct Request {
 
 impl Request {
     /// Creates a request that has not been sent yet.
-    pub fn new(action: Action, due: Duration) -> Self {
+    pub fn new(action: RequestOperation, due: Duration) -> Self {
         Self {
             action,
             due,
@@ -48,21 +48,21 @@ impl Request {
     /// Returns the request's row in the report. A pod put counts as an update until its guard is known.
     pub fn kind(&self) -> RequestKind {
         match self.action {
-            Action::Put(Resource::NodeLease, _) => RequestKind::NodeLeaseUpdate,
-            Action::Put(Resource::Event, _) => RequestKind::EventCreate,
-            Action::Put(..) if self.guard == Some(0) => RequestKind::PodCreate,
-            Action::Put(..) => RequestKind::PodUpdate,
-            Action::Delete(..) => RequestKind::PodDelete,
-            Action::Get(..) => RequestKind::Get,
-            Action::GrantLease => RequestKind::LeaseGrant,
-            Action::Compact { .. } => RequestKind::Compaction,
+            RequestOperation::Put(Resource::NodeLease, _) => RequestKind::NodeLeaseUpdate,
+            RequestOperation::Put(Resource::Event, _) => RequestKind::EventCreate,
+            RequestOperation::Put(..) if self.guard == Some(0) => RequestKind::PodCreate,
+            RequestOperation::Put(..) => RequestKind::PodUpdate,
+            RequestOperation::Delete(..) => RequestKind::PodDelete,
+            RequestOperation::Get(..) => RequestKind::Get,
+            RequestOperation::GrantLease => RequestKind::LeaseGrant,
+            RequestOperation::Compact { .. } => RequestKind::Compaction,
         }
     }
 }
 
 /// The outcome of a request that received a successful response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum RequestOutcome {
     /// Every watch must deliver an event with this revision and fingerprint.
     Written { revision: u64, fingerprint: u32 },
     /// The request is complete, and no event is known to result from it.
@@ -76,7 +76,7 @@ pub struct StorageClient<'a> {
     arguments: &'a KubernetesArguments,
     cache: RevisionCache,
     first_stamp: u64,
-    random: Random,
+    random: SplitMix64,
     event_lease: u64,
     /// The number of events since the last lease was requested.
     events_count: u64,
@@ -100,7 +100,7 @@ impl<'a> StorageClient<'a> {
             arguments,
             cache,
             first_stamp,
-            random: Random(!first_stamp),
+            random: SplitMix64(!first_stamp),
             event_lease: 0,
             events_count: 0,
             next_grant: Duration::ZERO,
@@ -116,30 +116,30 @@ impl<'a> StorageClient<'a> {
         if now >= self.next_grant || self.events_count >= LEASE_EVENTS_MAX {
             self.next_grant = now + Duration::from_secs(self.lease_reuse_seconds());
             self.events_count = 0;
-            return Some(Request::new(Action::GrantLease, now));
+            return Some(Request::new(RequestOperation::GrantLease, now));
         }
         (now >= self.next_compaction).then(|| {
             self.next_compaction = now + self.arguments.compaction_interval;
             let revision = std::mem::replace(&mut self.compaction_revision, revision);
-            Request::new(Action::Compact { revision }, now)
+            Request::new(RequestOperation::Compact { revision }, now)
         })
     }
 
     /// Appends the message of a request's next attempt. Returns `None` for an event before the first lease is granted.
     pub fn encode(&mut self, request: &mut Request, out: &mut Vec<u8>) -> Option<Method> {
         Some(match request.action {
-            Action::Put(Resource::Event, _) if self.event_lease == 0 => return None,
-            Action::Put(resource, number) => {
+            RequestOperation::Put(Resource::Event, _) if self.event_lease == 0 => return None,
+            RequestOperation::Put(resource, number) => {
                 self.encode_put(request, resource, number, out);
                 message::TXN
             }
-            Action::Delete(resource, number) => {
+            RequestOperation::Delete(resource, number) => {
                 resource.write_key(number, &mut self.key);
                 let guard = request.guard.get_or_insert(self.cache.get(resource, number));
                 message::guarded_delete(out, &self.key, *guard);
                 message::TXN
             }
-            Action::Get(resource, number) => {
+            RequestOperation::Get(resource, number) => {
                 resource.write_key(number, &mut self.key);
                 message::range(
                     out,
@@ -151,12 +151,12 @@ impl<'a> StorageClient<'a> {
                 );
                 message::RANGE
             }
-            Action::GrantLease => {
+            RequestOperation::GrantLease => {
                 let ttl_seconds = self.arguments.event_ttl.as_secs().max(1) + self.lease_reuse_seconds();
                 message::lease_grant(out, 0, ttl_seconds);
                 message::LEASE_GRANT
             }
-            Action::Compact { revision } => {
+            RequestOperation::Compact { revision } => {
                 message::compact(out, revision);
                 message::COMPACT
             }
@@ -164,36 +164,36 @@ impl<'a> StorageClient<'a> {
     }
 
     /// Interprets a response, and updates the cache.
-    pub fn interpret(&mut self, request: &mut Request, response: &[u8]) -> Outcome {
+    pub fn interpret(&mut self, request: &mut Request, response: &[u8]) -> RequestOutcome {
         let (resource, number, stamp) = match request.action {
-            Action::Put(resource, number) => (resource, number, Some(self.stamp(request))),
-            Action::Delete(resource, number) => (resource, number, None),
-            Action::GrantLease => {
+            RequestOperation::Put(resource, number) => (resource, number, Some(self.stamp(request))),
+            RequestOperation::Delete(resource, number) => (resource, number, None),
+            RequestOperation::GrantLease => {
                 self.event_lease = message::find_number(response, 2);
-                return Outcome::Done;
+                return RequestOutcome::Done;
             }
-            Action::Get(..) | Action::Compact { .. } => return Outcome::Done,
+            RequestOperation::Get(..) | RequestOperation::Compact { .. } => return RequestOutcome::Done,
         };
         let guard = request.guard.expect("a write that was sent has a guard");
         let has_succeeded = message::find_number(response, 2) == 1;
         let found = message::found_pair(response);
         let revision = match stamp {
-            None if has_succeeded && guard == 0 => return Outcome::Done,
+            None if has_succeeded && guard == 0 => return RequestOutcome::Done,
             _ if has_succeeded => message::revision(response),
             // An earlier attempt was applied.
             Some(stamp) if stamp == stamp_of(found.value) => found.mod_revision,
             None if found.mod_revision == 0 => {
                 self.cache.set(resource, number, 0);
-                return Outcome::Done;
+                return RequestOutcome::Done;
             }
             _ => {
                 request.guard = Some(found.mod_revision);
-                return Outcome::Conflict;
+                return RequestOutcome::Conflict;
             }
         };
         self.cache.set(resource, number, stamp.map_or(0, |_| revision));
         resource.write_key(number, &mut self.key);
-        Outcome::Written {
+        RequestOutcome::Written {
             revision,
             fingerprint: fingerprint(&self.key, stamp, guard),
         }
@@ -272,19 +272,24 @@ mod tests {
     fn retry_distinguishes_own_write_from_conflict() {
         let arguments = KubernetesArguments::with_nodes(1);
         let mut client = StorageClient::new(&arguments, RevisionCache::new(&arguments), 1, 100);
-        let put = |due_ns| Request::new(Action::Put(Resource::Pod, 1), Duration::from_nanos(due_ns));
+        let put = |due_ns| {
+            Request::new(
+                RequestOperation::Put(Resource::Pod, 1),
+                Duration::from_nanos(due_ns),
+            )
+        };
 
         let mut creation = put(1);
         assert_eq!(attempt(&mut client, &mut creation), (0, 0));
         assert_eq!(attempt(&mut client, &mut creation), (0, 1));
         let outcome = client.interpret(&mut creation, &failed_guard(7, 101));
-        assert!(matches!(outcome, Outcome::Written { revision: 7, .. }));
+        assert!(matches!(outcome, RequestOutcome::Written { revision: 7, .. }));
 
         let mut update = put(2);
         assert_eq!(attempt(&mut client, &mut update), (7, 1));
         assert_eq!(
             client.interpret(&mut update, &failed_guard(9, 103)),
-            Outcome::Conflict
+            RequestOutcome::Conflict
         );
         assert_eq!(attempt(&mut client, &mut update), (9, 1));
     }

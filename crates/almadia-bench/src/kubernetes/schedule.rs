@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::KubernetesArguments;
 use super::objects::Resource;
-use super::requests::{Action, Request};
-use crate::workload::values::Random;
+use super::requests::{Request, RequestOperation};
+use crate::workload::values::SplitMix64;
 
 /// One cycle contains the requests that this many nodes send per second.
 const CYCLE_NODES: u64 = 1000;
@@ -25,7 +25,7 @@ pub fn writes_per_second(nodes: u64) -> f64 {
 /// The requests for objects, evenly spaced in time.
 pub struct Schedule<'a> {
     arguments: &'a KubernetesArguments,
-    random: Random,
+    random: SplitMix64,
     requests_count: u64,
     renewals_count: u64,
     creations_count: u64,
@@ -37,7 +37,7 @@ impl<'a> Schedule<'a> {
     pub fn new(arguments: &'a KubernetesArguments, seed: u64) -> Self {
         Self {
             arguments,
-            random: Random(seed),
+            random: SplitMix64(seed),
             requests_count: 0,
             renewals_count: 0,
             creations_count: 0,
@@ -58,14 +58,16 @@ impl<'a> Schedule<'a> {
         let due = self.due().filter(|due| *due <= time)?;
         let (nodes, pods) = (self.arguments.nodes, Resource::Pod.count(self.arguments));
         let action = match advance(&mut self.requests_count, CYCLE_REQUESTS) {
-            0..100 => Action::Put(Resource::NodeLease, advance(&mut self.renewals_count, nodes)),
-            100..115 => Action::Put(Resource::Event, self.random.next()),
-            115..124 => Action::Put(Resource::Pod, self.random.below(pods)),
-            124..127 => Action::Put(Resource::Pod, advance(&mut self.creations_count, pods)),
-            127..CYCLE_WRITES => Action::Delete(Resource::Pod, advance(&mut self.deletions_count, pods)),
+            0..100 => RequestOperation::Put(Resource::NodeLease, advance(&mut self.renewals_count, nodes)),
+            100..115 => RequestOperation::Put(Resource::Event, self.random.next()),
+            115..124 => RequestOperation::Put(Resource::Pod, self.random.below(pods)),
+            124..127 => RequestOperation::Put(Resource::Pod, advance(&mut self.creations_count, pods)),
+            127..CYCLE_WRITES => {
+                RequestOperation::Delete(Resource::Pod, advance(&mut self.deletions_count, pods))
+            }
             _ => match self.random.below(pods + Resource::Filler.count(self.arguments)) {
-                number if number < pods => Action::Get(Resource::Pod, number),
-                number => Action::Get(Resource::Filler, number - pods),
+                number if number < pods => RequestOperation::Get(Resource::Pod, number),
+                number => RequestOperation::Get(Resource::Filler, number - pods),
             },
         };
         Some(Request::new(action, due))
@@ -92,9 +94,9 @@ mod tests {
         while let Some(request) = schedule.pop(Duration::MAX) {
             writes_count += u64::from(request.kind().is_write());
             match request.action {
-                Action::Put(Resource::NodeLease, node) => renewals[node as usize] += 1,
-                Action::Put(Resource::Pod, pod) => _ = deleted.remove(&pod),
-                Action::Delete(_, pod) => _ = deleted.insert(pod),
+                RequestOperation::Put(Resource::NodeLease, node) => renewals[node as usize] += 1,
+                RequestOperation::Put(Resource::Pod, pod) => _ = deleted.remove(&pod),
+                RequestOperation::Delete(_, pod) => _ = deleted.insert(pod),
                 _ => {}
             }
         }

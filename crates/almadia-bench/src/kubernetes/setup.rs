@@ -15,8 +15,8 @@ use almadia_proto::etcdserverpb::{
 
 use super::KubernetesArguments;
 use super::objects::{PREFIX, PREFIX_END, Resource, RevisionCache, fill_value};
-use crate::target::Target;
-use crate::workload::values::Random;
+use crate::target::TargetCluster;
+use crate::workload::values::SplitMix64;
 
 const PRELOAD_THREADS: usize = 9;
 /// Number of objects checked per preload request. If any is missing, the whole chunk is rewritten.
@@ -38,7 +38,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const RESOURCE_EXHAUSTED: i32 = 8;
 
 /// The result of listing all objects.
-pub struct Listing {
+pub struct ListResult {
     pub revision: u64,
     pub objects_count: u64,
     /// The size of all keys and values.
@@ -48,7 +48,7 @@ pub struct Listing {
 }
 
 /// Writes the objects that are missing or have a different size. Never deletes objects.
-pub fn preload(target: &Target, arguments: &KubernetesArguments) -> Result<(), CommandError> {
+pub fn preload(target: &TargetCluster, arguments: &KubernetesArguments) -> Result<(), CommandError> {
     let mut chunks = Vec::new();
     for resource in Resource::PRELOADED {
         let count = resource.count(arguments);
@@ -81,15 +81,15 @@ pub fn preload(target: &Target, arguments: &KubernetesArguments) -> Result<(), C
 
 /// Lists all objects at `revision` once for each API server, and returns the slowest listing.
 pub fn list(
-    target: &Target,
+    target: &TargetCluster,
     arguments: &KubernetesArguments,
     revision: u64,
-) -> Result<Listing, CommandError> {
+) -> Result<ListResult, CommandError> {
     let listings = in_parallel(target, arguments.api_servers.into(), |client| {
         client.list(arguments, revision)
     })?;
     let first = &listings[0];
-    let differs = |other: &Listing| {
+    let differs = |other: &ListResult| {
         (other.objects_count, other.bytes) != (first.objects_count, first.bytes) || other.cache != first.cache
     };
     if listings.iter().any(differs) {
@@ -102,7 +102,7 @@ pub fn list(
 }
 
 /// Counts the objects at `revision`.
-pub fn count(target: &Target, revision: u64) -> Result<u64, CommandError> {
+pub fn count(target: &TargetCluster, revision: u64) -> Result<u64, CommandError> {
     let request = RangeRequest {
         count_only: true,
         ..all_objects(revision)
@@ -124,7 +124,7 @@ fn all_objects(revision: u64) -> RangeRequest {
 
 /// Runs `work` on threads whose clients are spread over the endpoints.
 fn in_parallel<T: Send>(
-    target: &Target,
+    target: &TargetCluster,
     threads_count: usize,
     work: impl Fn(&BlockingClient) -> Result<T, CommandError> + Sync,
 ) -> Result<Vec<T>, CommandError> {
@@ -145,7 +145,7 @@ struct BlockingClient {
 }
 
 impl BlockingClient {
-    fn new(target: &Target, first_endpoint: usize) -> Result<Self, CommandError> {
+    fn new(target: &TargetCluster, first_endpoint: usize) -> Result<Self, CommandError> {
         let mut addresses = target.addresses.clone();
         addresses.rotate_left(first_endpoint % target.addresses.len());
         Ok(Self {
@@ -175,7 +175,7 @@ impl BlockingClient {
         {
             return Ok(0);
         }
-        let mut random = Random(Random(numbers.start + resource as u64).next());
+        let mut random = SplitMix64(SplitMix64(numbers.start + resource as u64).next());
         let mut put = |number| {
             let mut value = vec![0; value_bytes];
             fill_value(&mut value, 0, arguments.compressible, &mut random);
@@ -201,7 +201,7 @@ impl BlockingClient {
         Ok(count)
     }
 
-    fn list(&self, arguments: &KubernetesArguments, revision: u64) -> Result<Listing, CommandError> {
+    fn list(&self, arguments: &KubernetesArguments, revision: u64) -> Result<ListResult, CommandError> {
         let began = Instant::now();
         let limit = PAGE_OBJECTS_MAX.min(PAGE_BYTES_MAX / arguments.pod_bytes.max(arguments.object_bytes));
         let mut request = RangeRequest {
@@ -221,7 +221,7 @@ impl BlockingClient {
                 }
             }
             let Some(last) = page.kvs.last().filter(|_| page.more) else {
-                return Ok(Listing {
+                return Ok(ListResult {
                     revision,
                     objects_count,
                     bytes,

@@ -10,7 +10,7 @@ use super::measurements::Measurements;
 use super::objects::{PREFIX, PREFIX_END, stamp_of};
 use crate::engine::socket::Socket;
 use crate::message;
-use crate::target::Target;
+use crate::target::TargetCluster;
 
 /// Time without data after which a watch with outstanding events is reopened.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,7 +48,7 @@ impl ApiServerWatch {
     /// Opens or moves the watch if necessary, and collects connection errors.
     pub fn reconnect(
         &mut self,
-        target: &Target,
+        target: &TargetCluster,
         check: &WatchCheck,
         now: Duration,
         failures: &mut Vec<String>,
@@ -120,7 +120,7 @@ impl ApiServerWatch {
         }
     }
 
-    fn dial(&mut self, target: &Target, failures: &mut Vec<String>) -> Option<Socket> {
+    fn dial(&mut self, target: &TargetCluster, failures: &mut Vec<String>) -> Option<Socket> {
         if self.socket.is_some() && self.is_at_home {
             return None;
         }

@@ -2,7 +2,7 @@
 
 /// A kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub enum Kind {
+pub enum WorkloadKind {
     /// Write random keys.
     Put,
     /// Read random keys with linearizable reads.
@@ -27,9 +27,9 @@ pub enum Kind {
     Watch,
 }
 
-impl Kind {
+impl WorkloadKind {
     /// All workload types.
-    pub const ALL: [Kind; 11] = [
+    pub const ALL: [WorkloadKind; 11] = [
         Self::Put,
         Self::Get,
         Self::SerializableGet,
@@ -103,8 +103,8 @@ mod tests {
 
     #[test]
     fn default_put_rate_decreases_with_watcher_count() {
-        let rates = [1, 100, 1_000, 10_000].map(|watchers| Kind::Watch.rate_default(watchers));
+        let rates = [1, 100, 1_000, 10_000].map(|watchers| WorkloadKind::Watch.rate_default(watchers));
         assert_eq!(rates, [Some(200.0), Some(200.0), Some(50.0), Some(20.0)]);
-        assert_eq!(Kind::Put.rate_default(0), None);
+        assert_eq!(WorkloadKind::Put.rate_default(0), None);
     }
 }

@@ -6,9 +6,9 @@
 
 use std::time::Instant;
 
-use super::plain::{Pending as Read, SimpleWorkload, judge_read};
-use super::{Calls, KEY_PREFIX, KEY_PREFIX_END, Spec, key};
-use crate::engine::load::{Verdict, Workload};
+use super::plain::{PendingCall as Read, SimpleWorkload, judge_read};
+use super::{KEY_PREFIX, KEY_PREFIX_END, WorkloadSpec, WriteTrackingWorkload, key};
+use crate::engine::load::{ResponseClass, Workload};
 use crate::engine::method::Method;
 use crate::message;
 use crate::revision_digest::RevisionDigest;
@@ -31,18 +31,18 @@ const PAGES: u64 = 10;
 const UPDATES: u64 = 35;
 
 /// The Kubernetes workload for all clients on one thread.
-pub struct Kube {
+pub struct KubeWorkload {
     plain: SimpleWorkload,
     first_client: usize,
-    clients: Vec<Client>,
+    clients: Vec<KubeClientState>,
     /// Acknowledged writes to objects and to events.
     written: [RevisionDigest; 2],
 }
 
 /// A client's cached mod revisions. 0 means unknown for an object, and deleted for an event.
 #[derive(Clone, Debug)]
-struct Client {
-    pending: Pending,
+struct KubeClientState {
+    pending: PendingKubeCall,
     lease: u64,
     objects: [u64; OBJECTS_EACH],
     events: [u64; EVENTS_EACH],
@@ -50,7 +50,7 @@ struct Client {
 
 /// A client's outstanding call.
 #[derive(Clone, Copy, Debug)]
-enum Pending {
+enum PendingKubeCall {
     Grant,
     Read(Read),
     Update { object: usize },
@@ -58,11 +58,11 @@ enum Pending {
     Delete { event: usize },
 }
 
-impl Kube {
+impl KubeWorkload {
     /// Creates the workload for `clients` clients, numbered from `first_client`.
-    pub fn new(spec: Spec, first_client: usize, clients: usize, seed: u64) -> Self {
-        let client = Client {
-            pending: Pending::Grant,
+    pub fn new(spec: WorkloadSpec, first_client: usize, clients: usize, seed: u64) -> Self {
+        let client = KubeClientState {
+            pending: PendingKubeCall::Grant,
             lease: 0,
             objects: [0; OBJECTS_EACH],
             events: [0; EVENTS_EACH],
@@ -89,83 +89,89 @@ impl Kube {
         spec.stamped_value(random, began, value);
     }
 
-    fn update(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> Pending {
+    fn update(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> PendingKubeCall {
         let object = self.plain.random.below(OBJECTS_EACH as u64) as usize;
         self.own_key(KEY_PREFIX, client, OBJECTS_EACH, object);
         self.new_value(began);
         let revision = self.clients[client].objects[object];
         message::guarded_put(message, &self.plain.key, revision, &self.plain.value, 0);
-        Pending::Update { object }
+        PendingKubeCall::Update { object }
     }
 
     /// Creates a missing event, or deletes an existing one.
-    fn event(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> Pending {
+    fn event(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> PendingKubeCall {
         let event = self.plain.random.below(EVENTS_EACH as u64) as usize;
         self.own_key(EVENT_PREFIX, client, EVENTS_EACH, event);
-        let Client { lease, events, .. } = &self.clients[client];
+        let KubeClientState { lease, events, .. } = &self.clients[client];
         let (lease, revision) = (*lease, events[event]);
         if revision != 0 {
             message::guarded_delete(message, &self.plain.key, revision);
-            return Pending::Delete { event };
+            return PendingKubeCall::Delete { event };
         }
         self.new_value(began);
         message::guarded_put(message, &self.plain.key, 0, &self.plain.value, lease);
-        Pending::Create { event }
+        PendingKubeCall::Create { event }
     }
 
-    fn judge_update(&mut self, client: usize, object: usize, answer: &[u8]) -> Verdict {
+    fn judge_update(&mut self, client: usize, object: usize, answer: &[u8]) -> ResponseClass {
         let known = &mut self.clients[client].objects[object];
         if has_succeeded(answer) {
             *known = message::revision(answer);
             self.written[0].add(*known);
-            return Verdict::Counted;
+            return ResponseClass::Counted;
         }
         let before = std::mem::replace(known, message::found_revision(answer));
         match (before, *known) {
-            (_, 0) => Verdict::Wrong("an object is unexpectedly missing"),
-            (0, _) => Verdict::Prepared,
-            _ => Verdict::Wrong("another client wrote this client's object"),
+            (_, 0) => ResponseClass::Wrong("an object is unexpectedly missing"),
+            (0, _) => ResponseClass::Prepared,
+            _ => ResponseClass::Wrong("another client wrote this client's object"),
         }
     }
 
-    fn judge_create(&mut self, client: usize, event: usize, answer: &[u8]) -> Verdict {
+    fn judge_create(&mut self, client: usize, event: usize, answer: &[u8]) -> ResponseClass {
         let known = &mut self.clients[client].events[event];
         if has_succeeded(answer) {
             *known = message::revision(answer);
             self.written[1].add(*known);
-            return Verdict::Counted;
+            return ResponseClass::Counted;
         }
         // Left from an earlier run: no error.
         *known = message::found_revision(answer);
         match *known {
-            0 => Verdict::Wrong("failed to create an event that does not exist"),
-            _ => Verdict::Prepared,
+            0 => ResponseClass::Wrong("failed to create an event that does not exist"),
+            _ => ResponseClass::Prepared,
         }
     }
 
-    fn judge_delete(&mut self, client: usize, event: usize, answer: &[u8]) -> Verdict {
+    fn judge_delete(&mut self, client: usize, event: usize, answer: &[u8]) -> ResponseClass {
         let known = &mut self.clients[client].events[event];
         if has_succeeded(answer) {
             *known = 0;
             self.written[1].add(message::revision(answer));
-            return Verdict::Counted;
+            return ResponseClass::Counted;
         }
         *known = message::found_revision(answer);
-        Verdict::Wrong("another client wrote this client's event")
+        ResponseClass::Wrong("another client wrote this client's event")
     }
 }
 
-impl Workload for Kube {
+impl Workload for KubeWorkload {
     fn request(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> Option<Method> {
         let (pending, method) = if self.clients[client].lease == 0 {
             message::lease_grant(message, 0, EVENT_TTL_SECONDS);
-            (Pending::Grant, message::LEASE_GRANT)
+            (PendingKubeCall::Grant, message::LEASE_GRANT)
         } else {
             let roll = self.plain.random.below(100);
             if roll < GETS {
-                (Pending::Read(self.plain.get(false, message)), message::RANGE)
+                (
+                    PendingKubeCall::Read(self.plain.get(false, message)),
+                    message::RANGE,
+                )
             } else if roll < GETS + PAGES {
-                (Pending::Read(self.plain.page(true, message)), message::RANGE)
+                (
+                    PendingKubeCall::Read(self.plain.page(true, message)),
+                    message::RANGE,
+                )
             } else if roll < GETS + PAGES + UPDATES {
                 (self.update(client, began, message), message::TXN)
             } else {
@@ -176,20 +182,20 @@ impl Workload for Kube {
         Some(method)
     }
 
-    fn answer(&mut self, client: usize, answer: &[u8]) -> Verdict {
+    fn answer(&mut self, client: usize, answer: &[u8]) -> ResponseClass {
         match self.clients[client].pending {
-            Pending::Grant => {
+            PendingKubeCall::Grant => {
                 self.clients[client].lease = message::find_number(answer, 2);
                 match self.clients[client].lease {
-                    0 => Verdict::Wrong("a lease was not granted"),
-                    _ => Verdict::Prepared,
+                    0 => ResponseClass::Wrong("a lease was not granted"),
+                    _ => ResponseClass::Prepared,
                 }
             }
-            Pending::Read(Read::Read { pairs_min }) => judge_read(pairs_min, answer),
-            Pending::Read(_) => unreachable!("only gets and pages are asked for"),
-            Pending::Update { object } => self.judge_update(client, object, answer),
-            Pending::Create { event } => self.judge_create(client, event, answer),
-            Pending::Delete { event } => self.judge_delete(client, event, answer),
+            PendingKubeCall::Read(Read::Read { pairs_min }) => judge_read(pairs_min, answer),
+            PendingKubeCall::Read(_) => unreachable!("only gets and pages are asked for"),
+            PendingKubeCall::Update { object } => self.judge_update(client, object, answer),
+            PendingKubeCall::Create { event } => self.judge_create(client, event, answer),
+            PendingKubeCall::Delete { event } => self.judge_delete(client, event, answer),
         }
     }
 
@@ -198,7 +204,7 @@ impl Workload for Kube {
     }
 }
 
-impl Calls for Kube {
+impl WriteTrackingWorkload for KubeWorkload {
     fn written(&self) -> Vec<RevisionDigest> {
         self.written.to_vec()
     }
@@ -210,7 +216,7 @@ fn has_succeeded(answer: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{kind::Kind, test_spec};
+    use super::super::{kind::WorkloadKind, test_spec};
     use super::*;
     use almadia_proto::etcdserverpb::{
         LeaseGrantResponse, RangeResponse, ResponseHeader, ResponseOp, TxnRequest, TxnResponse, compare,
@@ -274,7 +280,7 @@ mod tests {
         }
     }
 
-    fn run(kube: &mut Kube, store: &mut Store, calls: usize) -> Vec<Verdict> {
+    fn run(kube: &mut KubeWorkload, store: &mut Store, calls: usize) -> Vec<ResponseClass> {
         let mut verdicts = Vec::new();
         for _ in 0..calls {
             let mut request = Vec::new();
@@ -308,15 +314,17 @@ mod tests {
                 store.keys.insert(name, 100);
             }
         }
-        let mut kube = Kube::new(test_spec(Kind::Kube, 2_000), 0, 1, 1);
+        let mut kube = KubeWorkload::new(test_spec(WorkloadKind::Kube, 2_000), 0, 1, 1);
         let first = run(&mut kube, &mut store, 1_000);
         assert!(
-            first.iter().all(|verdict| !matches!(verdict, Verdict::Wrong(_))),
+            first
+                .iter()
+                .all(|verdict| !matches!(verdict, ResponseClass::Wrong(_))),
             "{first:?}"
         );
         let later = run(&mut kube, &mut store, 1_000);
         assert!(
-            later.iter().all(|verdict| *verdict == Verdict::Counted),
+            later.iter().all(|verdict| *verdict == ResponseClass::Counted),
             "{later:?}"
         );
         let written: u64 = kube.written().iter().map(|digest| digest.count).sum();
@@ -327,7 +335,7 @@ mod tests {
     #[test]
     fn conflicting_write_is_reported() {
         let mut store = Store::default();
-        let mut kube = Kube::new(test_spec(Kind::Kube, 2_000), 0, 1, 1);
+        let mut kube = KubeWorkload::new(test_spec(WorkloadKind::Kube, 2_000), 0, 1, 1);
         run(&mut kube, &mut store, 1_000);
         store
             .keys
@@ -336,7 +344,7 @@ mod tests {
         let verdicts = run(&mut kube, &mut store, 1_000);
         let wrong = verdicts
             .iter()
-            .filter(|verdict| matches!(verdict, Verdict::Wrong(_)))
+            .filter(|verdict| matches!(verdict, ResponseClass::Wrong(_)))
             .count();
         assert!(
             (OBJECTS_EACH..=OBJECTS_EACH + EVENTS_EACH).contains(&wrong),

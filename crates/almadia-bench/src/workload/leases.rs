@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use super::{Calls, key};
-use crate::engine::load::{Verdict, Workload};
+use super::{WriteTrackingWorkload, key};
+use crate::engine::load::{ResponseClass, Workload};
 use crate::engine::method::Method;
 use crate::message;
 
@@ -17,13 +17,13 @@ const RENEWED_TTL_SECONDS: u64 = 60;
 const MESSAGE_BYTES_MAX: usize = 64;
 
 /// A workload in which each client renews its own lease on its own stream.
-pub struct Keepalives {
+pub struct KeepAliveWorkload {
     /// Each client's lease ID, or 0 if none has been granted yet.
     leases: Vec<u64>,
     is_granting: Vec<bool>,
 }
 
-impl Keepalives {
+impl KeepAliveWorkload {
     /// Creates the workload for `clients` clients.
     pub fn new(clients: usize) -> Self {
         Self {
@@ -33,7 +33,7 @@ impl Keepalives {
     }
 }
 
-impl Workload for Keepalives {
+impl Workload for KeepAliveWorkload {
     fn request(&mut self, client: usize, _began: Instant, message: &mut Vec<u8>) -> Option<Method> {
         let lease = self.leases[client];
         self.is_granting[client] = lease == 0;
@@ -45,20 +45,20 @@ impl Workload for Keepalives {
         Some(message::LEASE_KEEP_ALIVE)
     }
 
-    fn answer(&mut self, client: usize, answer: &[u8]) -> Verdict {
+    fn answer(&mut self, client: usize, answer: &[u8]) -> ResponseClass {
         let (lease, ttl) = (message::find_number(answer, 2), message::find_number(answer, 3));
         if self.is_granting[client] {
             self.leases[client] = lease;
             return match lease {
-                0 => Verdict::Wrong("a lease was not granted"),
-                _ => Verdict::Prepared,
+                0 => ResponseClass::Wrong("a lease was not granted"),
+                _ => ResponseClass::Prepared,
             };
         }
         if lease == self.leases[client] && ttl > 0 {
-            return Verdict::Counted;
+            return ResponseClass::Counted;
         }
         self.leases[client] = 0;
-        Verdict::Wrong("a lease expired unexpectedly")
+        ResponseClass::Wrong("a lease expired unexpectedly")
     }
 
     fn message_bytes_max(&self) -> usize {
@@ -66,11 +66,11 @@ impl Workload for Keepalives {
     }
 }
 
-impl Calls for Keepalives {}
+impl WriteTrackingWorkload for KeepAliveWorkload {}
 
 /// The action that a pass applies to each lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum LeaseAction {
     /// Grants the lease.
     Grant {
         /// The lease's TTL.
@@ -85,8 +85,8 @@ pub enum Action {
 }
 
 /// Applies an action once to each of many leases.
-pub struct Pass {
-    action: Action,
+pub struct BulkLeaseWorkload {
+    action: LeaseAction,
     next: u64,
     end: u64,
     key: Vec<u8>,
@@ -96,9 +96,9 @@ pub struct Pass {
     pub ttl_seconds: u64,
 }
 
-impl Pass {
+impl BulkLeaseWorkload {
     /// Creates a pass over `count` leases, numbered from `first`.
-    pub fn new(action: Action, first: u64, count: u64, clients: usize) -> Self {
+    pub fn new(action: LeaseAction, first: u64, count: u64, clients: usize) -> Self {
         Self {
             action,
             next: first,
@@ -110,7 +110,7 @@ impl Pass {
     }
 }
 
-impl Workload for Pass {
+impl Workload for BulkLeaseWorkload {
     fn request(&mut self, client: usize, _began: Instant, message: &mut Vec<u8>) -> Option<Method> {
         if self.next == self.end {
             return None;
@@ -119,37 +119,37 @@ impl Workload for Pass {
         self.next += 1;
         self.asked[client] = lease;
         Some(match self.action {
-            Action::Grant { ttl_seconds } => {
+            LeaseAction::Grant { ttl_seconds } => {
                 message::lease_grant(message, lease, ttl_seconds);
                 message::LEASE_GRANT
             }
-            Action::Attach => {
+            LeaseAction::Attach => {
                 self.key.clear();
                 key(&mut self.key, LEASED_PREFIX, lease % 10_000_000_000);
                 message::put_with_lease(message, &self.key, b"", lease);
                 message::PUT
             }
-            Action::Renew => {
+            LeaseAction::Renew => {
                 message::lease_id(message, lease);
                 message::LEASE_KEEP_ALIVE
             }
-            Action::Revoke => {
+            LeaseAction::Revoke => {
                 message::lease_id(message, lease);
                 message::LEASE_REVOKE
             }
         })
     }
 
-    fn answer(&mut self, client: usize, answer: &[u8]) -> Verdict {
-        if matches!(self.action, Action::Attach | Action::Revoke) {
-            return Verdict::Counted;
+    fn answer(&mut self, client: usize, answer: &[u8]) -> ResponseClass {
+        if matches!(self.action, LeaseAction::Attach | LeaseAction::Revoke) {
+            return ResponseClass::Counted;
         }
         let (lease, ttl) = (message::find_number(answer, 2), message::find_number(answer, 3));
         if lease != self.asked[client] || ttl == 0 {
-            return Verdict::Wrong("a lease expired unexpectedly");
+            return ResponseClass::Wrong("a lease expired unexpectedly");
         }
         self.ttl_seconds = self.ttl_seconds.max(ttl);
-        Verdict::Counted
+        ResponseClass::Counted
     }
 
     fn message_bytes_max(&self) -> usize {
@@ -172,17 +172,17 @@ mod tests {
 
     #[test]
     fn expired_lease_is_reported_and_replaced() {
-        let mut calls = Keepalives::new(1);
-        let ask = |calls: &mut Keepalives| {
+        let mut calls = KeepAliveWorkload::new(1);
+        let ask = |calls: &mut KeepAliveWorkload| {
             let mut message = Vec::new();
             let method = calls.request(0, Instant::now(), &mut message);
             (method.expect("endless"), message)
         };
         assert_eq!(ask(&mut calls).0, message::LEASE_GRANT);
-        assert_eq!(calls.answer(0, &answer(5, 60)), Verdict::Prepared);
+        assert_eq!(calls.answer(0, &answer(5, 60)), ResponseClass::Prepared);
         for (ttl, verdict) in [
-            (60, Verdict::Counted),
-            (0, Verdict::Wrong("a lease expired unexpectedly")),
+            (60, ResponseClass::Counted),
+            (0, ResponseClass::Wrong("a lease expired unexpectedly")),
         ] {
             let (method, message) = ask(&mut calls);
             assert_eq!(method, message::LEASE_KEEP_ALIVE);
@@ -194,24 +194,31 @@ mod tests {
 
     #[test]
     fn pass_visits_each_lease_once() {
-        let mut pass = Pass::new(Action::Grant { ttl_seconds: 9 }, 100, 3, 2);
+        let mut pass = BulkLeaseWorkload::new(LeaseAction::Grant { ttl_seconds: 9 }, 100, 3, 2);
         let mut seen = Vec::new();
         let mut message = Vec::new();
         while pass.request(1, Instant::now(), &mut message).is_some() {
             let read = LeaseGrantRequest::decode(&message[..]).expect("valid");
             assert_eq!(
                 (read.ttl, pass.answer(1, &answer(read.id, 11))),
-                (9, Verdict::Counted)
+                (9, ResponseClass::Counted)
             );
             seen.push(read.id);
             message.clear();
         }
         assert_eq!((seen, pass.ttl_seconds), (vec![100, 101, 102], 11));
-        let mut renewal = Pass::new(Action::Renew, 100, 3, 1);
+        let mut renewal = BulkLeaseWorkload::new(LeaseAction::Renew, 100, 3, 1);
         renewal.request(0, Instant::now(), &mut message);
-        assert!(matches!(renewal.answer(0, &answer(100, 0)), Verdict::Wrong(_)));
+        assert!(matches!(
+            renewal.answer(0, &answer(100, 0)),
+            ResponseClass::Wrong(_)
+        ));
         message.clear();
-        Pass::new(Action::Attach, u64::from(u32::MAX) << 20, 1, 1).request(0, Instant::now(), &mut message);
+        BulkLeaseWorkload::new(LeaseAction::Attach, u64::from(u32::MAX) << 20, 1, 1).request(
+            0,
+            Instant::now(),
+            &mut message,
+        );
         let put = PutRequest::decode(&message[..]).expect("valid");
         assert_eq!(put.lease, i64::from(u32::MAX) << 20);
         assert!(put.key.starts_with(LEASED_PREFIX) && &put.key[..] < LEASED_PREFIX_END);

@@ -11,8 +11,8 @@ pub mod values;
 
 use std::time::Instant;
 
-use self::kind::Kind;
-use self::values::{Random, Values};
+use self::kind::WorkloadKind;
+use self::values::{SplitMix64, ValueSource};
 use super::engine::load::Workload;
 use super::revision_digest::RevisionDigest;
 
@@ -31,22 +31,22 @@ pub const STAMP_BYTES: usize = 8;
 
 /// The parameters of a workload.
 #[derive(Clone, Debug)]
-pub struct Spec {
+pub struct WorkloadSpec {
     /// The workload type.
-    pub kind: Kind,
+    pub kind: WorkloadKind,
     /// The number of keys.
     pub keys: u64,
     /// Size of written values.
     pub value_bytes: usize,
     /// The source of values.
-    pub values: Values,
+    pub values: ValueSource,
     /// The epoch of the timestamps in values.
     pub stamps_from: Instant,
 }
 
-impl Spec {
+impl WorkloadSpec {
     /// Fills `value`, including its scheduled time if it is large enough.
-    fn stamped_value(&self, random: &mut Random, began: Instant, value: &mut [u8]) {
+    fn stamped_value(&self, random: &mut SplitMix64, began: Instant, value: &mut [u8]) {
         self.values.fill(random, value);
         if let Some(stamp) = value.first_chunk_mut::<STAMP_BYTES>() {
             let due_ns = began.saturating_duration_since(self.stamps_from).as_nanos() as u64;
@@ -56,7 +56,7 @@ impl Spec {
 }
 
 /// A workload that tracks its acknowledged writes, shared by all clients on a thread.
-pub trait Calls: Workload {
+pub trait WriteTrackingWorkload: Workload {
     /// The acknowledged writes to each watched range.
     fn written(&self) -> Vec<RevisionDigest> {
         Vec::new()
@@ -64,10 +64,15 @@ pub trait Calls: Workload {
 }
 
 /// Creates the workload for `clients` clients, numbered from `first_client`.
-pub fn calls(spec: Spec, first_client: usize, clients: usize, seed: u64) -> Box<dyn Calls> {
+pub fn calls(
+    spec: WorkloadSpec,
+    first_client: usize,
+    clients: usize,
+    seed: u64,
+) -> Box<dyn WriteTrackingWorkload> {
     match spec.kind {
-        Kind::Kube => Box::new(kube::Kube::new(spec, first_client, clients, seed)),
-        Kind::Keepalive => Box::new(leases::Keepalives::new(clients)),
+        WorkloadKind::Kube => Box::new(kube::KubeWorkload::new(spec, first_client, clients, seed)),
+        WorkloadKind::Keepalive => Box::new(leases::KeepAliveWorkload::new(clients)),
         _ => Box::new(plain::SimpleWorkload::new(spec, first_client, clients, seed)),
     }
 }
@@ -86,12 +91,12 @@ pub fn key(out: &mut Vec<u8>, prefix: &[u8], number: u64) {
 
 /// Returns a test specification with 256-byte values.
 #[cfg(test)]
-pub fn test_spec(kind: Kind, keys: u64) -> Spec {
-    Spec {
+pub fn test_spec(kind: WorkloadKind, keys: u64) -> WorkloadSpec {
+    WorkloadSpec {
         kind,
         keys,
         value_bytes: 256,
-        values: Values::Random,
+        values: ValueSource::Random,
         stamps_from: Instant::now(),
     }
 }
@@ -117,7 +122,7 @@ mod tests {
 
     #[test]
     fn requests_respect_size_limit_and_key_prefix() {
-        for kind in Kind::ALL {
+        for kind in WorkloadKind::ALL {
             let mut calls = calls(test_spec(kind, 2_000), 3, 2, 1);
             for _ in 0..200 {
                 let mut message = Vec::new();

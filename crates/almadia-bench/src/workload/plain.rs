@@ -2,17 +2,17 @@
 
 use std::time::Instant;
 
-use super::kind::Kind;
-use super::values::Random;
-use super::{Calls, KEY_PREFIX, KEY_PREFIX_END, PAGE_KEYS, SWAP_PREFIX, Spec, key};
-use crate::engine::load::{Verdict, Workload};
+use super::kind::WorkloadKind;
+use super::values::SplitMix64;
+use super::{KEY_PREFIX, KEY_PREFIX_END, PAGE_KEYS, SWAP_PREFIX, WorkloadSpec, WriteTrackingWorkload, key};
+use crate::engine::load::{ResponseClass, Workload};
 use crate::engine::method::Method;
 use crate::message::{self, Range};
 use crate::revision_digest::RevisionDigest;
 
 /// A client's outstanding call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pending {
+pub(super) enum PendingCall {
     Put,
     /// A put that watchers receive.
     WatchedPut,
@@ -27,12 +27,12 @@ pub(super) enum Pending {
 
 /// A workload of one type, shared by all clients on a thread.
 pub struct SimpleWorkload {
-    pub(super) spec: Spec,
-    pub(super) random: Random,
+    pub(super) spec: WorkloadSpec,
+    pub(super) random: SplitMix64,
     /// The index of this thread's first client, which keeps compare-and-swap keys distinct between threads.
     first_client: usize,
     /// The current call of each client, and the revision of its own key (0: unknown).
-    clients: Vec<(Pending, u64)>,
+    clients: Vec<(PendingCall, u64)>,
     pub(super) key: Vec<u8>,
     end: Vec<u8>,
     pub(super) value: Vec<u8>,
@@ -42,14 +42,14 @@ pub struct SimpleWorkload {
 
 impl SimpleWorkload {
     /// Creates the workload for `clients` clients, numbered from `first_client`.
-    pub fn new(spec: Spec, first_client: usize, clients: usize, seed: u64) -> Self {
+    pub fn new(spec: WorkloadSpec, first_client: usize, clients: usize, seed: u64) -> Self {
         assert!(spec.keys > 0, "there is at least one key");
         let value = vec![0; spec.value_bytes];
         Self {
             spec,
-            random: Random(seed ^ (first_client as u64) << 32),
+            random: SplitMix64(seed ^ (first_client as u64) << 32),
             first_client,
-            clients: vec![(Pending::Put, 0); clients],
+            clients: vec![(PendingCall::Put, 0); clients],
             key: Vec::new(),
             end: Vec::new(),
             value,
@@ -63,22 +63,22 @@ impl SimpleWorkload {
         key(&mut self.key, KEY_PREFIX, number);
     }
 
-    fn put(&mut self, message: &mut Vec<u8>) -> Pending {
+    fn put(&mut self, message: &mut Vec<u8>) -> PendingCall {
         self.random_key();
         self.spec.values.fill(&mut self.random, &mut self.value);
         message::put(message, &self.key, &self.value);
-        Pending::Put
+        PendingCall::Put
     }
 
     /// Encodes a put whose value contains its scheduled time.
-    fn watched_put(&mut self, began: Instant, message: &mut Vec<u8>) -> Pending {
+    fn watched_put(&mut self, began: Instant, message: &mut Vec<u8>) -> PendingCall {
         self.random_key();
         self.spec.stamped_value(&mut self.random, began, &mut self.value);
         message::put(message, &self.key, &self.value);
-        Pending::WatchedPut
+        PendingCall::WatchedPut
     }
 
-    pub(super) fn get(&mut self, serializable: bool, message: &mut Vec<u8>) -> Pending {
+    pub(super) fn get(&mut self, serializable: bool, message: &mut Vec<u8>) -> PendingCall {
         self.random_key();
         message::range(
             message,
@@ -88,11 +88,11 @@ impl SimpleWorkload {
                 ..Range::default()
             },
         );
-        Pending::Read { pairs_min: 1 }
+        PendingCall::Read { pairs_min: 1 }
     }
 
     /// Encodes a page read starting at a random key. With `limit`, the range extends to the end of the prefix.
-    pub(super) fn page(&mut self, limit: bool, message: &mut Vec<u8>) -> Pending {
+    pub(super) fn page(&mut self, limit: bool, message: &mut Vec<u8>) -> PendingCall {
         let keys = PAGE_KEYS.min(self.spec.keys);
         let first = self.random.below(self.spec.keys - keys + 1);
         self.key.clear();
@@ -113,10 +113,10 @@ impl SimpleWorkload {
                 ..Range::default()
             },
         );
-        Pending::Read { pairs_min: keys }
+        PendingCall::Read { pairs_min: keys }
     }
 
-    fn count(message: &mut Vec<u8>) -> Pending {
+    fn count(message: &mut Vec<u8>) -> PendingCall {
         let range = Range {
             key: KEY_PREFIX,
             end: KEY_PREFIX_END,
@@ -124,74 +124,76 @@ impl SimpleWorkload {
             ..Range::default()
         };
         message::range(message, &range);
-        Pending::Count
+        PendingCall::Count
     }
 
     /// Encodes a compare-and-swap on the client's key, or a put if the key's revision is not yet known.
-    fn swap(&mut self, client: usize, message: &mut Vec<u8>) -> Pending {
+    fn swap(&mut self, client: usize, message: &mut Vec<u8>) -> PendingCall {
         self.key.clear();
         key(&mut self.key, SWAP_PREFIX, (self.first_client + client) as u64);
         let revision = self.clients[client].1;
         self.spec.values.fill(&mut self.random, &mut self.value);
         if revision == 0 {
             message::put(message, &self.key, &self.value);
-            return Pending::Prepare;
+            return PendingCall::Prepare;
         }
         message::guarded_put(message, &self.key, revision, &self.value, 0);
-        Pending::Swap
+        PendingCall::Swap
     }
 }
 
 impl Workload for SimpleWorkload {
     fn request(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> Option<Method> {
         let pending = match self.spec.kind {
-            Kind::Put => self.put(message),
-            Kind::Get => self.get(false, message),
-            Kind::SerializableGet => self.get(true, message),
-            Kind::Range => self.page(false, message),
-            Kind::List => self.page(true, message),
-            Kind::Count => Self::count(message),
-            Kind::Txn => self.swap(client, message),
-            Kind::Mix => match self.random.below(10) {
+            WorkloadKind::Put => self.put(message),
+            WorkloadKind::Get => self.get(false, message),
+            WorkloadKind::SerializableGet => self.get(true, message),
+            WorkloadKind::Range => self.page(false, message),
+            WorkloadKind::List => self.page(true, message),
+            WorkloadKind::Count => Self::count(message),
+            WorkloadKind::Txn => self.swap(client, message),
+            WorkloadKind::Mix => match self.random.below(10) {
                 0..5 => self.swap(client, message),
                 5..9 => self.get(false, message),
                 _ => self.page(true, message),
             },
-            Kind::Watch => self.watched_put(began, message),
-            Kind::Kube | Kind::Keepalive => unreachable!("they have calls of their own"),
+            WorkloadKind::Watch => self.watched_put(began, message),
+            WorkloadKind::Kube | WorkloadKind::Keepalive => unreachable!("they have calls of their own"),
         };
         self.clients[client].0 = pending;
         Some(match pending {
-            Pending::Put | Pending::WatchedPut | Pending::Prepare => message::PUT,
-            Pending::Swap => message::TXN,
-            Pending::Read { .. } | Pending::Count => message::RANGE,
+            PendingCall::Put | PendingCall::WatchedPut | PendingCall::Prepare => message::PUT,
+            PendingCall::Swap => message::TXN,
+            PendingCall::Read { .. } | PendingCall::Count => message::RANGE,
         })
     }
 
-    fn answer(&mut self, client: usize, answer: &[u8]) -> Verdict {
+    fn answer(&mut self, client: usize, answer: &[u8]) -> ResponseClass {
         let (pending, revision) = &mut self.clients[client];
         match *pending {
-            Pending::Put | Pending::WatchedPut if answer.is_empty() => Verdict::Wrong("empty response"),
-            Pending::Put => Verdict::Counted,
-            Pending::WatchedPut => {
+            PendingCall::Put | PendingCall::WatchedPut if answer.is_empty() => {
+                ResponseClass::Wrong("empty response")
+            }
+            PendingCall::Put => ResponseClass::Counted,
+            PendingCall::WatchedPut => {
                 self.written.add(message::revision(answer));
-                Verdict::Counted
+                ResponseClass::Counted
             }
-            Pending::Prepare => {
+            PendingCall::Prepare => {
                 *revision = message::revision(answer);
-                Verdict::Prepared
+                ResponseClass::Prepared
             }
-            Pending::Swap if message::find_number(answer, 2) == 1 => {
+            PendingCall::Swap if message::find_number(answer, 2) == 1 => {
                 *revision = message::revision(answer);
-                Verdict::Counted
+                ResponseClass::Counted
             }
-            Pending::Swap => {
+            PendingCall::Swap => {
                 *revision = 0;
-                Verdict::Wrong("another client wrote this client's key")
+                ResponseClass::Wrong("another client wrote this client's key")
             }
-            Pending::Read { pairs_min } => judge_read(pairs_min, answer),
-            Pending::Count if message::find_number(answer, 4) >= self.spec.keys => Verdict::Counted,
-            Pending::Count => Verdict::Wrong("the key count is lower than expected"),
+            PendingCall::Read { pairs_min } => judge_read(pairs_min, answer),
+            PendingCall::Count if message::find_number(answer, 4) >= self.spec.keys => ResponseClass::Counted,
+            PendingCall::Count => ResponseClass::Wrong("the key count is lower than expected"),
         }
     }
 
@@ -201,14 +203,14 @@ impl Workload for SimpleWorkload {
 }
 
 /// Checks the response to a read of at least `pairs_min` pairs.
-pub(super) fn judge_read(pairs_min: u64, answer: &[u8]) -> Verdict {
+pub(super) fn judge_read(pairs_min: u64, answer: &[u8]) -> ResponseClass {
     match message::count_of(answer, 2) as u64 >= pairs_min {
-        true => Verdict::Counted,
-        false => Verdict::Wrong("keys are missing from the response"),
+        true => ResponseClass::Counted,
+        false => ResponseClass::Wrong("keys are missing from the response"),
     }
 }
 
-impl Calls for SimpleWorkload {
+impl WriteTrackingWorkload for SimpleWorkload {
     fn written(&self) -> Vec<RevisionDigest> {
         vec![self.written]
     }
@@ -237,16 +239,19 @@ mod tests {
             }
             .encode_to_vec()
         };
-        let mut calls = SimpleWorkload::new(test_spec(Kind::Txn, 10), 0, 1, 1);
+        let mut calls = SimpleWorkload::new(test_spec(WorkloadKind::Txn, 10), 0, 1, 1);
         let (mut message, now) = (Vec::new(), Instant::now());
         assert_eq!(calls.request(0, now, &mut message), Some(message::PUT));
-        assert_eq!(calls.answer(0, &answer(7, false)), Verdict::Prepared);
+        assert_eq!(calls.answer(0, &answer(7, false)), ResponseClass::Prepared);
         message.clear();
         assert_eq!(calls.request(0, now, &mut message), Some(message::TXN));
-        assert_eq!(calls.answer(0, &answer(9, true)), Verdict::Counted);
+        assert_eq!(calls.answer(0, &answer(9, true)), ResponseClass::Counted);
         message.clear();
         assert_eq!(calls.request(0, now, &mut message), Some(message::TXN));
-        assert!(matches!(calls.answer(0, &answer(9, false)), Verdict::Wrong(_)));
+        assert!(matches!(
+            calls.answer(0, &answer(9, false)),
+            ResponseClass::Wrong(_)
+        ));
         message.clear();
         assert_eq!(calls.request(0, now, &mut message), Some(message::PUT));
     }
@@ -254,7 +259,7 @@ mod tests {
     /// A watched put contains its scheduled time, and is recorded once it is acknowledged.
     #[test]
     fn watched_puts_are_timestamped_and_recorded() {
-        let spec = test_spec(Kind::Watch, 10);
+        let spec = test_spec(WorkloadKind::Watch, 10);
         let began = spec.stamps_from + Duration::from_nanos(12_345);
         let mut calls = SimpleWorkload::new(spec, 0, 1, 1);
         let mut message = Vec::new();
@@ -271,7 +276,7 @@ mod tests {
         }
         .encode_to_vec();
         assert_eq!(calls.written()[0].count, 0);
-        assert_eq!(calls.answer(0, &answer), Verdict::Counted);
+        assert_eq!(calls.answer(0, &answer), ResponseClass::Counted);
         let mut expected = RevisionDigest::default();
         expected.add(9);
         assert_eq!(calls.written(), [expected]);

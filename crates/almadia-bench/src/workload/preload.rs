@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use super::values::Random;
-use super::{KEY_PREFIX, Spec, key};
-use crate::engine::load::{Verdict, Workload};
+use super::values::SplitMix64;
+use super::{KEY_PREFIX, WorkloadSpec, key};
+use crate::engine::load::{ResponseClass, Workload};
 use crate::engine::method::Method;
 use crate::message;
 
@@ -13,19 +13,19 @@ use crate::message;
 const PRELOAD_BATCH: u64 = 100;
 
 /// Writes the keys that are read later.
-pub struct Preload {
-    spec: Spec,
-    random: Random,
+pub struct PreloadWorkload {
+    spec: WorkloadSpec,
+    random: SplitMix64,
     next: u64,
     key: Vec<u8>,
     value: Vec<u8>,
 }
 
-impl Preload {
+impl PreloadWorkload {
     /// Creates a workload that writes all keys of `spec`.
-    pub fn new(spec: Spec) -> Self {
+    pub fn new(spec: WorkloadSpec) -> Self {
         Self {
-            random: Random(1),
+            random: SplitMix64(1),
             next: 0,
             key: Vec::new(),
             value: vec![0; spec.value_bytes],
@@ -41,7 +41,7 @@ impl Preload {
     }
 }
 
-impl Workload for Preload {
+impl Workload for PreloadWorkload {
     fn request(&mut self, _client: usize, _began: Instant, message: &mut Vec<u8>) -> Option<Method> {
         if self.next >= self.spec.keys {
             return None;
@@ -57,11 +57,11 @@ impl Workload for Preload {
         Some(message::TXN)
     }
 
-    fn answer(&mut self, _client: usize, answer: &[u8]) -> Verdict {
+    fn answer(&mut self, _client: usize, answer: &[u8]) -> ResponseClass {
         if message::find_number(answer, 2) == 1 {
-            Verdict::Counted
+            ResponseClass::Counted
         } else {
-            Verdict::Wrong("the write was not applied")
+            ResponseClass::Wrong("the write was not applied")
         }
     }
 
@@ -90,7 +90,7 @@ impl<W: Workload> Workload for LimitedWorkload<W> {
         self.calls.request(client, began, message)
     }
 
-    fn answer(&mut self, client: usize, answer: &[u8]) -> Verdict {
+    fn answer(&mut self, client: usize, answer: &[u8]) -> ResponseClass {
         self.calls.answer(client, answer)
     }
 
@@ -100,19 +100,19 @@ impl<W: Workload> Workload for LimitedWorkload<W> {
 }
 
 /// A workload that ends on request.
-pub struct UntilStopped<'a, W> {
+pub struct StoppableWorkload<'a, W> {
     calls: W,
     stop: &'a AtomicBool,
 }
 
-impl<'a, W> UntilStopped<'a, W> {
+impl<'a, W> StoppableWorkload<'a, W> {
     /// Wraps a workload so that it ends when `stop` is set.
     pub fn new(calls: W, stop: &'a AtomicBool) -> Self {
         Self { calls, stop }
     }
 }
 
-impl<W: Workload> Workload for UntilStopped<'_, W> {
+impl<W: Workload> Workload for StoppableWorkload<'_, W> {
     fn request(&mut self, client: usize, began: Instant, message: &mut Vec<u8>) -> Option<Method> {
         if self.stop.load(Ordering::Relaxed) {
             return None;
@@ -120,7 +120,7 @@ impl<W: Workload> Workload for UntilStopped<'_, W> {
         self.calls.request(client, began, message)
     }
 
-    fn answer(&mut self, client: usize, answer: &[u8]) -> Verdict {
+    fn answer(&mut self, client: usize, answer: &[u8]) -> ResponseClass {
         self.calls.answer(client, answer)
     }
 
@@ -131,7 +131,7 @@ impl<W: Workload> Workload for UntilStopped<'_, W> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{kind::Kind, plain::SimpleWorkload, test_spec};
+    use super::super::{kind::WorkloadKind, plain::SimpleWorkload, test_spec};
     use super::*;
     use almadia_proto::etcdserverpb::TxnRequest;
     use almadia_proto::etcdserverpb::request_op::Request;
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn preload_writes_every_key_once() {
-        let mut preload = Preload::new(test_spec(Kind::Put, 250));
+        let mut preload = PreloadWorkload::new(test_spec(WorkloadKind::Put, 250));
         let mut keys = Vec::new();
         let mut message = Vec::new();
         while preload.request(0, Instant::now(), &mut message).is_some() {
@@ -157,14 +157,14 @@ mod tests {
 
     #[test]
     fn bounded_workloads_terminate() {
-        let calls = || SimpleWorkload::new(test_spec(Kind::Put, 10), 0, 1, 1);
+        let calls = || SimpleWorkload::new(test_spec(WorkloadKind::Put, 10), 0, 1, 1);
         let count = |workload: &mut dyn Workload| {
             let is_call = |_: &usize| workload.request(0, Instant::now(), &mut Vec::new()).is_some();
             (0..100).take_while(is_call).count()
         };
         assert_eq!(count(&mut LimitedWorkload::new(calls(), 7)), 7);
         let stop = AtomicBool::new(false);
-        let mut stoppable = UntilStopped::new(calls(), &stop);
+        let mut stoppable = StoppableWorkload::new(calls(), &stop);
         assert_eq!(count(&mut stoppable), 100);
         stop.store(true, Ordering::Relaxed);
         assert_eq!(count(&mut stoppable), 0);

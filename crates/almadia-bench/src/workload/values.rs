@@ -7,9 +7,9 @@ const POOL_BYTES: usize = 1 << 16;
 
 /// A small PRNG (splitmix64), used only to pick keys and fill values.
 #[derive(Clone, Debug)]
-pub struct Random(pub u64);
+pub struct SplitMix64(pub u64);
 
-impl Random {
+impl SplitMix64 {
     /// Draws the next number.
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -33,7 +33,7 @@ impl Random {
 
 /// The source of values.
 #[derive(Clone, Debug)]
-pub enum Values {
+pub enum ValueSource {
     /// Fully random values, which do not compress individually or together. Generating eight bytes takes about a
     /// nanosecond.
     Random,
@@ -41,16 +41,16 @@ pub enum Values {
     Compressible(Arc<[u8]>),
 }
 
-impl Values {
+impl ValueSource {
     /// Creates a source of values of up to `value_bytes` that are compressible across values.
     pub fn compressible(value_bytes: usize) -> Self {
         let mut pool = vec![0; POOL_BYTES.max(2 * value_bytes)];
-        Self::Random.fill(&mut Random(7), &mut pool);
+        Self::Random.fill(&mut SplitMix64(7), &mut pool);
         Self::Compressible(pool.into())
     }
 
     /// Fills `value`.
-    pub fn fill(&self, random: &mut Random, value: &mut [u8]) {
+    pub fn fill(&self, random: &mut SplitMix64, value: &mut [u8]) {
         match self {
             Self::Random => {
                 let mut words = value.chunks_exact_mut(8);
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn random_numbers_are_evenly_distributed() {
-        let mut random = Random(1);
+        let mut random = SplitMix64(1);
         let mut seen = [0_u32; 10];
         for _ in 0..10_000 {
             seen[random.below(10) as usize] += 1;
@@ -85,8 +85,8 @@ mod tests {
     }
 
     /// Counts the repeated eight-byte sequences in 256 KiB of values, which LZ4 and similar algorithms can compress.
-    fn repeats(values: &Values) -> usize {
-        let mut random = Random(3);
+    fn repeats(values: &ValueSource) -> usize {
+        let mut random = SplitMix64(3);
         let mut block = vec![0; 256 * 1024];
         block
             .chunks_mut(256)
@@ -98,14 +98,14 @@ mod tests {
 
     #[test]
     fn values_are_compressible_only_on_request() {
-        assert_eq!(repeats(&Values::Random), 0);
-        assert!(repeats(&Values::compressible(256)) > 100_000);
+        assert_eq!(repeats(&ValueSource::Random), 0);
+        assert!(repeats(&ValueSource::compressible(256)) > 100_000);
     }
 
     #[test]
     fn values_of_all_sizes_are_filled() {
-        for values in [Values::Random, Values::compressible(60_000)] {
-            let mut random = Random(1);
+        for values in [ValueSource::Random, ValueSource::compressible(60_000)] {
+            let mut random = SplitMix64(1);
             for bytes in [1, 7, 8, 9, 60_000] {
                 let (mut one, mut other) = (vec![0; bytes], vec![0; bytes]);
                 values.fill(&mut random, &mut one);
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn exponential_numbers_have_the_right_mean_and_tail() {
-        let mut random = Random(1);
+        let mut random = SplitMix64(1);
         let numbers = Vec::from_iter((0..10_000).map(|_| random.exponential()));
         assert!((9700.0..10_300.0).contains(&numbers.iter().sum::<f64>()));
         assert!((430..570).contains(&numbers.iter().filter(|number| **number > 3.0).count()));

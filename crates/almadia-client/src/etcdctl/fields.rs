@@ -15,14 +15,14 @@ use super::go::{duration, quoted};
 use super::response::{Health, PrintableResponse};
 use crate::text::alarm_name;
 
-struct Fields {
+struct FieldsWriter {
     text: String,
     hex: bool,
 }
 
 /// Formats a response.
 pub fn render(answer: &PrintableResponse, hex: bool) -> String {
-    let mut fields = Fields {
+    let mut fields = FieldsWriter {
         text: String::new(),
         hex,
     };
@@ -92,7 +92,7 @@ pub fn render(answer: &PrintableResponse, hex: bool) -> String {
     fields.text
 }
 
-impl Fields {
+impl FieldsWriter {
     fn add(&mut self, name: &str, value: impl Display) {
         self.text.push_str(&format!("\"{name}\" : {value}\n"));
     }

@@ -19,9 +19,9 @@ use crate::text::base64;
 
 /// A builder for a JSON object.
 #[derive(Default)]
-struct Object(String);
+struct JsonObjectBuilder(String);
 
-impl Object {
+impl JsonObjectBuilder {
     /// Adds a field, even if it has the zero value.
     fn with(mut self, name: &str, json: impl Display) -> Self {
         self.0.push(if self.0.is_empty() { '{' } else { ',' });
@@ -67,7 +67,7 @@ impl Object {
     }
 }
 
-impl Display for Object {
+impl Display for JsonObjectBuilder {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(formatter, "{}}}", if self.0.is_empty() { "{" } else { &self.0 })
     }
@@ -87,20 +87,21 @@ fn list(items: Vec<String>) -> String {
 
 /// Formats a response. `hex` affects only members, as in etcdctl.
 pub fn render(answer: &PrintableResponse, hex: bool) -> String {
-    let with_header = |header: &Option<ResponseHeader>| Object::default().with_some("header", json(header));
+    let with_header =
+        |header: &Option<ResponseHeader>| JsonObjectBuilder::default().with_some("header", json(header));
     match answer {
         PrintableResponse::Put(answer) => put(answer).to_string(),
         PrintableResponse::Get(answer) | PrintableResponse::Values(answer) => range(answer).to_string(),
         PrintableResponse::Del(answer) => deleted(answer).to_string(),
         PrintableResponse::Txn(answer) => transaction(answer).to_string(),
         PrintableResponse::Watch(answer) => changes(answer).to_string(),
-        PrintableResponse::Grant(answer) => Object::default()
+        PrintableResponse::Grant(answer) => JsonObjectBuilder::default()
             .and(json(&answer.header))
             .with("ID", answer.id)
             .with("TTL", answer.ttl)
             .with("Error", text(&answer.error))
             .to_string(),
-        PrintableResponse::KeepAlive(answer) => Object::default()
+        PrintableResponse::KeepAlive(answer) => JsonObjectBuilder::default()
             .and(json(&answer.header))
             .with("ID", answer.id)
             .with("TTL", answer.ttl)
@@ -108,8 +109,8 @@ pub fn render(answer: &PrintableResponse, hex: bool) -> String {
         PrintableResponse::TimeToLive(answer, _) => time_to_live(answer).to_string(),
         PrintableResponse::Leases(answer) => {
             let leases = answer.leases.iter();
-            let leases = leases.map(|lease| Object::default().with("id", lease.id).to_string());
-            let header = Object::default().and(json(&answer.header));
+            let leases = leases.map(|lease| JsonObjectBuilder::default().with("id", lease.id).to_string());
+            let header = JsonObjectBuilder::default().and(json(&answer.header));
             header.with("leases", list(leases.collect())).to_string()
         }
         PrintableResponse::Members(answer) => members(answer, hex),
@@ -118,7 +119,7 @@ pub fn render(answer: &PrintableResponse, hex: bool) -> String {
         PrintableResponse::Healths(healths) => list(healths.iter().map(health).collect()),
         PrintableResponse::Alarms(answer) => {
             let alarms = answer.alarms.iter().map(|alarm| {
-                let member = Object::default().number("memberID", alarm.member_id);
+                let member = JsonObjectBuilder::default().number("memberID", alarm.member_id);
                 member.number("alarm", alarm.alarm).to_string()
             });
             with_header(&answer.header)
@@ -145,9 +146,9 @@ pub fn render(answer: &PrintableResponse, hex: bool) -> String {
     }
 }
 
-fn json(header: &Option<ResponseHeader>) -> Option<Object> {
+fn json(header: &Option<ResponseHeader>) -> Option<JsonObjectBuilder> {
     header.as_ref().map(|header| {
-        Object::default()
+        JsonObjectBuilder::default()
             .number("cluster_id", header.cluster_id)
             .number("member_id", header.member_id)
             .number("revision", header.revision)
@@ -155,8 +156,8 @@ fn json(header: &Option<ResponseHeader>) -> Option<Object> {
     })
 }
 
-fn pair(pair: &KeyValue) -> Object {
-    Object::default()
+fn pair(pair: &KeyValue) -> JsonObjectBuilder {
+    JsonObjectBuilder::default()
         .bytes("key", &pair.key)
         .number("create_revision", pair.create_revision)
         .number("mod_revision", pair.mod_revision)
@@ -169,29 +170,29 @@ fn pairs(pairs: &[KeyValue]) -> Vec<String> {
     pairs.iter().map(|one| pair(one).to_string()).collect()
 }
 
-fn put(answer: &PutResponse) -> Object {
-    let header = Object::default().with_some("header", json(&answer.header));
+fn put(answer: &PutResponse) -> JsonObjectBuilder {
+    let header = JsonObjectBuilder::default().with_some("header", json(&answer.header));
     header.with_some("prev_kv", answer.prev_kv.as_ref().map(pair))
 }
 
-fn range(answer: &RangeResponse) -> Object {
-    Object::default()
+fn range(answer: &RangeResponse) -> JsonObjectBuilder {
+    JsonObjectBuilder::default()
         .with_some("header", json(&answer.header))
         .list("kvs", pairs(&answer.kvs))
         .flag("more", answer.more)
         .number("count", answer.count)
 }
 
-fn deleted(answer: &DeleteRangeResponse) -> Object {
-    Object::default()
+fn deleted(answer: &DeleteRangeResponse) -> JsonObjectBuilder {
+    JsonObjectBuilder::default()
         .with_some("header", json(&answer.header))
         .number("deleted", answer.deleted)
         .list("prev_kvs", pairs(&answer.prev_kvs))
 }
 
-fn transaction(answer: &TxnResponse) -> Object {
+fn transaction(answer: &TxnResponse) -> JsonObjectBuilder {
     let responses = answer.responses.iter().map(operation).collect();
-    Object::default()
+    JsonObjectBuilder::default()
         .with_some("header", json(&answer.header))
         .flag("succeeded", answer.succeeded)
         .list("responses", responses)
@@ -199,27 +200,33 @@ fn transaction(answer: &TxnResponse) -> Object {
 
 fn operation(operation: &ResponseOp) -> String {
     let response = match &operation.response {
-        Some(Response::ResponseRange(answer)) => Object::default().with("response_range", range(answer)),
-        Some(Response::ResponsePut(answer)) => Object::default().with("response_put", put(answer)),
-        Some(Response::ResponseDeleteRange(answer)) => {
-            Object::default().with("response_delete_range", deleted(answer))
+        Some(Response::ResponseRange(answer)) => {
+            JsonObjectBuilder::default().with("response_range", range(answer))
         }
-        Some(Response::ResponseTxn(answer)) => Object::default().with("response_txn", transaction(answer)),
-        None => Object::default(),
+        Some(Response::ResponsePut(answer)) => JsonObjectBuilder::default().with("response_put", put(answer)),
+        Some(Response::ResponseDeleteRange(answer)) => {
+            JsonObjectBuilder::default().with("response_delete_range", deleted(answer))
+        }
+        Some(Response::ResponseTxn(answer)) => {
+            JsonObjectBuilder::default().with("response_txn", transaction(answer))
+        }
+        None => JsonObjectBuilder::default(),
     };
-    Object::default().with("Response", response).to_string()
+    JsonObjectBuilder::default()
+        .with("Response", response)
+        .to_string()
 }
 
-fn changes(answer: &WatchResponse) -> Object {
+fn changes(answer: &WatchResponse) -> JsonObjectBuilder {
     let event = |event: &Event| {
-        Object::default()
+        JsonObjectBuilder::default()
             .number("type", event.r#type)
             .with_some("kv", event.kv.as_ref().map(pair))
             .with_some("prev_kv", event.prev_kv.as_ref().map(pair))
             .to_string()
     };
     let events: Vec<String> = answer.events.iter().map(event).collect();
-    Object::default()
+    JsonObjectBuilder::default()
         .with("Header", json(&answer.header).unwrap_or_default())
         .with("Events", list(events))
         .with("CompactRevision", answer.compact_revision)
@@ -228,14 +235,14 @@ fn changes(answer: &WatchResponse) -> Object {
         .with("CancelReason", text(&answer.cancel_reason))
 }
 
-fn time_to_live(answer: &LeaseTimeToLiveResponse) -> Object {
+fn time_to_live(answer: &LeaseTimeToLiveResponse) -> JsonObjectBuilder {
     let keys: Vec<String> = answer.keys.iter().map(|key| bytes(key)).collect();
     let keys = if keys.is_empty() {
         "null".to_owned()
     } else {
         list(keys)
     };
-    Object::default()
+    JsonObjectBuilder::default()
         .and(json(&answer.header))
         .with("id", answer.id)
         .with("ttl", answer.ttl)
@@ -247,7 +254,7 @@ fn members(answer: &MembersResponse, hex: bool) -> String {
     let member = |member: &Member| self::member(member, hex).to_string();
     let header = match (&answer.header, hex) {
         (Some(header), true) => Some(
-            Object::default()
+            JsonObjectBuilder::default()
                 .with("cluster_id", format!("\"{:x}\"", header.cluster_id))
                 .with("member_id", format!("\"{:x}\"", header.member_id))
                 .number("revision", header.revision)
@@ -255,18 +262,18 @@ fn members(answer: &MembersResponse, hex: bool) -> String {
         ),
         _ => json(&answer.header),
     };
-    Object::default()
+    JsonObjectBuilder::default()
         .with_some("header", header)
         .with_some("member", answer.member.as_ref().map(member))
         .list("members", answer.members.iter().map(member).collect())
         .to_string()
 }
 
-fn member(member: &Member, hex: bool) -> Object {
+fn member(member: &Member, hex: bool) -> JsonObjectBuilder {
     let urls = |urls: &[String]| urls.iter().map(|url| text(url)).collect();
     let id = match hex {
-        true => Object::default().with("ID", format!("\"{:x}\"", member.id)),
-        false => Object::default().number("ID", member.id),
+        true => JsonObjectBuilder::default().with("ID", format!("\"{:x}\"", member.id)),
+        false => JsonObjectBuilder::default().number("ID", member.id),
     };
     id.text("name", &member.name)
         .list("peerURLs", urls(&member.peer_ur_ls))
@@ -274,9 +281,9 @@ fn member(member: &Member, hex: bool) -> Object {
         .flag("isLearner", member.is_learner)
 }
 
-fn each<T>(answers: &[(String, T)], name: &str, show: fn(&T) -> Object) -> String {
+fn each<T>(answers: &[(String, T)], name: &str, show: fn(&T) -> JsonObjectBuilder) -> String {
     let one = |(endpoint, answer): &(String, T)| {
-        let object = Object::default().with("Endpoint", text(endpoint));
+        let object = JsonObjectBuilder::default().with("Endpoint", text(endpoint));
         object.with(name, show(answer)).to_string()
     };
     if answers.is_empty() {
@@ -286,12 +293,12 @@ fn each<T>(answers: &[(String, T)], name: &str, show: fn(&T) -> Object) -> Strin
     list(answers.iter().map(one).collect())
 }
 
-fn status(answer: &StatusResponse) -> Object {
+fn status(answer: &StatusResponse) -> JsonObjectBuilder {
     let downgrade = answer.downgrade_info.as_ref().map(|downgrade| {
-        let enabled = Object::default().flag("enabled", downgrade.enabled);
+        let enabled = JsonObjectBuilder::default().flag("enabled", downgrade.enabled);
         enabled.text("targetVersion", &downgrade.target_version)
     });
-    Object::default()
+    JsonObjectBuilder::default()
         .with_some("header", json(&answer.header))
         .text("version", &answer.version)
         .number("dbSize", answer.db_size)
@@ -307,8 +314,8 @@ fn status(answer: &StatusResponse) -> Object {
         .with_some("downgradeInfo", downgrade)
 }
 
-fn hash(answer: &HashKvResponse) -> Object {
-    Object::default()
+fn hash(answer: &HashKvResponse) -> JsonObjectBuilder {
+    JsonObjectBuilder::default()
         .with_some("header", json(&answer.header))
         .number("hash", answer.hash)
         .number("compact_revision", answer.compact_revision)
@@ -316,7 +323,7 @@ fn hash(answer: &HashKvResponse) -> Object {
 }
 
 fn health(health: &Health) -> String {
-    Object::default()
+    JsonObjectBuilder::default()
         .with("endpoint", text(&health.endpoint))
         .with("health", health.error.is_empty())
         .with("took", text(&go::duration(health.took)))
@@ -325,7 +332,7 @@ fn health(health: &Health) -> String {
 }
 
 fn permission(permission: &Permission) -> String {
-    Object::default()
+    JsonObjectBuilder::default()
         .number("permType", permission.perm_type)
         .bytes("key", &permission.key)
         .bytes("range_end", &permission.range_end)

@@ -18,14 +18,14 @@ use crate::text::alarm_name;
 const ROOT: &str = "root";
 
 /// Collects lines of bytes.
-struct Lines {
+struct LineBuffer {
     bytes: Vec<u8>,
     hex: bool,
 }
 
 /// Formats a response.
 pub fn render(answer: &PrintableResponse, hex: bool) -> Vec<u8> {
-    let mut lines = Lines {
+    let mut lines = LineBuffer {
         bytes: Vec::new(),
         hex,
     };
@@ -94,7 +94,7 @@ pub fn render(answer: &PrintableResponse, hex: bool) -> Vec<u8> {
     lines.bytes
 }
 
-impl Lines {
+impl LineBuffer {
     fn line(&mut self, text: &str) {
         self.bytes.extend_from_slice(text.as_bytes());
         self.bytes.push(b'\n');

@@ -8,24 +8,27 @@ use almadia_command::{ImportedAuth, Revision};
 use almadia_snapshot::etcd::{EtcdSnapshot, ReadError, record_of};
 use almadia_store::Record;
 
-use super::source::Source;
-use super::target::Target;
-use super::{RETRY_PAUSE, Stop};
+use super::source::MigrationSource;
+use super::target::MigrationTarget;
+use super::{MigrationError, RETRY_PAUSE};
 use crate::error::CommandError;
 use crate::output::tell_line;
-use crate::progress::Progress;
+use crate::progress::ProgressReporter;
 use crate::snapshot::save::{Format, download};
 
 const DOWNLOADS_MAX: usize = 3;
 
-impl From<ReadError> for Stop {
+impl From<ReadError> for MigrationError {
     fn from(error: ReadError) -> Self {
         CommandError::failed(format!("cannot read the snapshot received from etcd: {error}")).into()
     }
 }
 
 /// Copies a source snapshot to the target, and returns the snapshot's users and roles.
-pub(super) async fn copy_snapshot(source: &Source, target: &mut Target) -> Result<ImportedAuth, Stop> {
+pub(super) async fn copy_snapshot(
+    source: &MigrationSource,
+    target: &mut MigrationTarget,
+) -> Result<ImportedAuth, MigrationError> {
     let (current, copied) = (source.revision().await?, Revision(target.revision()));
     if current < copied.0 {
         return Err(CommandError::failed(format!(
@@ -36,7 +39,7 @@ pub(super) async fn copy_snapshot(source: &Source, target: &mut Target) -> Resul
     }
     let (mut snapshot, state) = EtcdSnapshot::open(save(source).await?)?;
     if state.revision.0 < current {
-        return Err(Stop::Outdated(
+        return Err(MigrationError::Outdated(
             "the snapshot came from an etcd member that is lagging behind".to_owned(),
         ));
     }
@@ -46,7 +49,7 @@ pub(super) async fn copy_snapshot(source: &Source, target: &mut Target) -> Resul
         sent.0 += 1;
         bridge_compaction(&mut snapshot, sent, target).await?;
     }
-    let (mut progress, mut total) = (Progress::new(), snapshot.changes());
+    let (mut progress, mut total) = (ProgressReporter::new(), snapshot.changes());
     let mut done = 0;
     for record in snapshot.records()? {
         let record = record?;
@@ -69,7 +72,7 @@ pub(super) async fn copy_snapshot(source: &Source, target: &mut Target) -> Resul
 }
 
 /// Saves a snapshot to an anonymous temporary file, which is removed even if the process crashes.
-async fn save(source: &Source) -> Result<File, CommandError> {
+async fn save(source: &MigrationSource) -> Result<File, CommandError> {
     let directory = std::env::temp_dir();
     let attempt = async || {
         let cannot = |error| {
@@ -99,8 +102,8 @@ async fn save(source: &Source) -> Result<File, CommandError> {
 async fn bridge_compaction(
     snapshot: &mut EtcdSnapshot<File>,
     next: Revision,
-    target: &mut Target,
-) -> Result<(), Stop> {
+    target: &mut MigrationTarget,
+) -> Result<(), MigrationError> {
     // Hashes take less memory than keys. The comparison before the cut-over would find a collision.
     let (hasher, mut kept, mut sub) = (RandomState::new(), HashSet::new(), 0);
     for record in snapshot

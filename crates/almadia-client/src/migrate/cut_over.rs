@@ -7,8 +7,8 @@ use almadia_command::{ImportedAuth, ImportedLease};
 use futures_util::future::try_join_all;
 
 use super::mirror::Mirror;
-use super::target::Target;
-use super::{Stop, interruptible};
+use super::target::MigrationTarget;
+use super::{MigrationError, interruptible};
 use crate::error::CommandError;
 use crate::interrupt::Interrupt;
 use crate::output::{escaped, tell};
@@ -22,14 +22,14 @@ const ROUNDS: usize = 5;
 const LEASES_AT_ONCE: usize = 64;
 
 /// Granted TTLs in seconds, by lease ID.
-type Leases = BTreeMap<i64, i64>;
+type LeaseTtls = BTreeMap<i64, i64>;
 
 /// The state of the target at the end of a cut-over, while the source still rejects writes.
 enum TargetState {
     /// The target accepts writes.
     Open,
     /// The target is known to reject writes, so the source may accept them again.
-    Closed(Stop),
+    Closed(MigrationError),
     /// The target may accept writes, so the source must keep rejecting them.
     Unknown(CommandError),
 }
@@ -39,7 +39,7 @@ pub(super) async fn cut_over(
     mut mirror: Mirror<'_>,
     auth: &ImportedAuth,
     interrupt: &mut Interrupt,
-) -> Result<Duration, Stop> {
+) -> Result<Duration, MigrationError> {
     let (source, alarm) = (mirror.source, mirror.target.alarm());
     let leases = interruptible(interrupt, prepare(&mut mirror, auth)).await?;
     let paused_at = Instant::now();
@@ -69,7 +69,7 @@ pub(super) async fn cut_over(
 }
 
 /// Performs all the work that is possible while the source still accepts writes.
-async fn prepare(mirror: &mut Mirror<'_>, auth: &ImportedAuth) -> Result<Leases, Stop> {
+async fn prepare(mirror: &mut Mirror<'_>, auth: &ImportedAuth) -> Result<LeaseTtls, MigrationError> {
     if mirror.source.auth_status().await?.is_none() {
         tell(
             "almadia: etcd 3.4 does not report changes to users and roles; changes made after this command \
@@ -77,14 +77,18 @@ async fn prepare(mirror: &mut Mirror<'_>, auth: &ImportedAuth) -> Result<Leases,
         );
     }
     mirror.compare_all().await?;
-    let mut leases = Leases::new();
+    let mut leases = LeaseTtls::new();
     for _ in 0..ROUNDS {
         leases = round(mirror, auth, leases).await?;
     }
     Ok(leases)
 }
 
-async fn verify(mirror: &mut Mirror<'_>, auth: &ImportedAuth, leases: Leases) -> Result<Leases, Stop> {
+async fn verify(
+    mirror: &mut Mirror<'_>,
+    auth: &ImportedAuth,
+    leases: LeaseTtls,
+) -> Result<LeaseTtls, MigrationError> {
     let (source, alarm) = (mirror.source, mirror.target.alarm());
     let leases = round(mirror, auth, leases).await?;
     let reason = match mirror.unverified().first() {
@@ -102,21 +106,27 @@ async fn verify(mirror: &mut Mirror<'_>, auth: &ImportedAuth, leases: Leases) ->
 }
 
 /// Runs one catch-up round: checks that the auth state is unchanged, then updates leases and the key comparison.
-async fn round(mirror: &mut Mirror<'_>, auth: &ImportedAuth, known: Leases) -> Result<Leases, Stop> {
+async fn round(
+    mirror: &mut Mirror<'_>,
+    auth: &ImportedAuth,
+    known: LeaseTtls,
+) -> Result<LeaseTtls, MigrationError> {
     let source = mirror.source;
     if source
         .auth_status()
         .await?
         .is_some_and(|now| (now.enabled, now.auth_revision) != (auth.enabled, auth.revision))
     {
-        return Err(Stop::Outdated("etcd's users or roles have changed".to_owned()));
+        return Err(MigrationError::Outdated(
+            "etcd's users or roles have changed".to_owned(),
+        ));
     }
     let (old, new): (Vec<i64>, _) = source
         .leases()
         .await?
         .into_iter()
         .partition(|id| known.contains_key(id));
-    let mut leases: Leases = old.into_iter().map(|id| (id, known[&id])).collect();
+    let mut leases: LeaseTtls = old.into_iter().map(|id| (id, known[&id])).collect();
     for ids in new.chunks(LEASES_AT_ONCE) {
         leases.extend(
             ids.iter()
@@ -130,7 +140,7 @@ async fn round(mirror: &mut Mirror<'_>, auth: &ImportedAuth, known: Leases) -> R
 }
 
 /// Opens the target for writes. If that request fails, asks the target whether it was applied.
-async fn open(target: &mut Target, source: u64, leases: Leases) -> TargetState {
+async fn open(target: &mut MigrationTarget, source: u64, leases: LeaseTtls) -> TargetState {
     // Each lease begins anew, as after a change of etcd's leader: its client needs time to move.
     let leases = leases.into_iter().map(|(id, ttl)| ImportedLease {
         id,
@@ -140,7 +150,7 @@ async fn open(target: &mut Target, source: u64, leases: Leases) -> TargetState {
     let Err(error) = target.finish(leases.collect()).await else {
         return TargetState::Open;
     };
-    match Target::begin(target.cluster(), source).await {
+    match MigrationTarget::begin(target.cluster(), source).await {
         Ok(settled) if settled.is_finished() => TargetState::Open,
         Ok(_) => TargetState::Closed(error.into()),
         Err(_) => TargetState::Unknown(CommandError::Unknown {

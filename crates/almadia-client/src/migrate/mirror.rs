@@ -18,13 +18,13 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
-use super::source::Source;
-use super::target::Target;
-use super::{OUTAGE_MAX, Stop, UNBOUNDED, between, range};
+use super::source::MigrationSource;
+use super::target::MigrationTarget;
+use super::{MigrationError, OUTAGE_MAX, UNBOUNDED, between, range};
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 use crate::output::tell;
-use crate::progress::Progress;
+use crate::progress::ProgressReporter;
 use crate::watch;
 
 /// Interval at which changes are batched.
@@ -37,8 +37,8 @@ const RECHECKED_KEYS_MAX: usize = 16;
 const PAGE_KEYS_MAX: i64 = 1024;
 
 pub(super) struct Mirror<'a> {
-    pub(super) source: &'a Source,
-    pub(super) target: &'a mut Target,
+    pub(super) source: &'a MigrationSource,
+    pub(super) target: &'a mut MigrationTarget,
     watch: Option<(Streaming<WatchResponse>, watch::WatchRequests)>,
     caught_up_at: Instant,
     /// Keys to recheck. After [`Mirror::compare_all`], all other keys match at the target's revision.
@@ -46,7 +46,7 @@ pub(super) struct Mirror<'a> {
 }
 
 impl<'a> Mirror<'a> {
-    pub(super) fn new(source: &'a Source, target: &'a mut Target) -> Self {
+    pub(super) fn new(source: &'a MigrationSource, target: &'a mut MigrationTarget) -> Self {
         Self {
             source,
             target,
@@ -56,12 +56,12 @@ impl<'a> Mirror<'a> {
         }
     }
 
-    pub(super) async fn follow(&mut self) -> Result<Infallible, Stop> {
+    pub(super) async fn follow(&mut self) -> Result<Infallible, MigrationError> {
         self.catch_up().await?;
         tell(
             "almadia: initial copy complete; following etcd's changes. To finish, run this command with --cut-over",
         );
-        let mut progress = Progress::new();
+        let mut progress = ProgressReporter::new();
         loop {
             let before = self.target.revision();
             sleep(INTERVAL).await;
@@ -78,11 +78,12 @@ impl<'a> Mirror<'a> {
     }
 
     /// Waits until the target has every write that the source acknowledged before the call.
-    pub(super) async fn catch_up(&mut self) -> Result<(), Stop> {
+    pub(super) async fn catch_up(&mut self) -> Result<(), MigrationError> {
         let (goal, mut last) = (self.source.revision().await?, self.target.revision());
         while last < goal {
             let events = timeout(OUTAGE_MAX, self.events_from(last)).await;
-            let events = events.map_err(|_| Stop::Outdated("the watch on etcd has stalled".to_owned()))??;
+            let events = events
+                .map_err(|_| MigrationError::Outdated("the watch on etcd has stalled".to_owned()))??;
             let revision = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
             let known = events.partition_point(|event| revision(event) <= last);
             for together in events[known..].chunk_by(|one, other| revision(one) == revision(other)) {
@@ -98,14 +99,14 @@ impl<'a> Mirror<'a> {
     }
 
     /// Catches up between the steps of a long operation, unless it did so recently.
-    pub(super) async fn keep_up(&mut self) -> Result<(), Stop> {
+    pub(super) async fn keep_up(&mut self) -> Result<(), MigrationError> {
         if self.caught_up_at.elapsed() >= INTERVAL {
             self.catch_up().await?;
         }
         Ok(())
     }
 
-    async fn push(&mut self, revision: i64, events: &[Event]) -> Result<(), Stop> {
+    async fn push(&mut self, revision: i64, events: &[Event]) -> Result<(), MigrationError> {
         for (sub, event) in (0..).zip(events) {
             let pair = event.kv.as_ref().filter(|pair| pair.mod_revision == revision);
             let record = pair.and_then(|pair| {
@@ -115,8 +116,9 @@ impl<'a> Mirror<'a> {
                     pair,
                 )
             });
-            let record = record
-                .ok_or_else(|| Stop::Outdated(format!("the watch on etcd skipped revision {revision}")))?;
+            let record = record.ok_or_else(|| {
+                MigrationError::Outdated(format!("the watch on etcd skipped revision {revision}"))
+            })?;
             self.unverified.insert(Bytes::copy_from_slice(record.key()));
             self.target.push(&record).await?;
         }
@@ -124,7 +126,7 @@ impl<'a> Mirror<'a> {
     }
 
     /// Reads the next events. A new watch includes the last known revision, so it fails if compaction reached the next.
-    async fn events_from(&mut self, start_revision: i64) -> Result<Vec<Event>, Stop> {
+    async fn events_from(&mut self, start_revision: i64) -> Result<Vec<Event>, MigrationError> {
         let cluster = self.source.cluster();
         let request = WatchCreateRequest {
             key: UNBOUNDED,
@@ -139,7 +141,7 @@ impl<'a> Mirror<'a> {
             };
             match responses.message().await {
                 Ok(Some(response)) if response.compact_revision > 0 => {
-                    return Err(Stop::Outdated(
+                    return Err(MigrationError::Outdated(
                         "etcd has compacted changes that were not copied yet".to_owned(),
                     ));
                 }
@@ -160,14 +162,14 @@ impl<'a> Mirror<'a> {
     }
 
     /// Compares all keys. Page bounds come from the target, because etcd would count all remaining keys for each page.
-    pub(super) async fn compare_all(&mut self) -> Result<(), Stop> {
+    pub(super) async fn compare_all(&mut self) -> Result<(), MigrationError> {
         self.catch_up().await?;
         self.unverified.clear();
         let (mut pages, total) = (
             self.target.pages(false).await?,
             self.target.count().await?.unsigned_abs(),
         );
-        let (mut progress, mut done, mut from) = (Progress::new(), 0, UNBOUNDED);
+        let (mut progress, mut done, mut from) = (ProgressReporter::new(), 0, UNBOUNDED);
         while let Some(page) = pages.next().await? {
             let Some(end) = page.last().map(successor) else {
                 continue;
@@ -184,7 +186,7 @@ impl<'a> Mirror<'a> {
         &mut self,
         mut request: RangeRequest,
         mut copies: &[KeyValue],
-    ) -> Result<(), Stop> {
+    ) -> Result<(), MigrationError> {
         request.limit = PAGE_KEYS_MAX;
         loop {
             self.keep_up().await?;
@@ -200,7 +202,7 @@ impl<'a> Mirror<'a> {
     }
 
     /// Catches up, and compares the keys that have differed or changed.
-    pub(super) async fn recheck(&mut self) -> Result<(), Stop> {
+    pub(super) async fn recheck(&mut self) -> Result<(), MigrationError> {
         self.catch_up().await?;
         for keys in Vec::from_iter(std::mem::take(&mut self.unverified)).chunks(RECHECKED_KEYS_MAX) {
             let (originals, copies) =

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use serde_json::json;
 
 use self::mirror::Mirror;
-use self::source::Source;
-use self::target::Target;
+use self::source::MigrationSource;
+use self::target::MigrationTarget;
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 use crate::global::GlobalOptions;
@@ -72,14 +72,14 @@ pub struct MigrateArguments {
 }
 
 /// Why an attempt has ended without a cut-over.
-enum Stop {
+enum MigrationError {
     /// The attempt must be retried with a newer snapshot, for the given reason.
     Outdated(String),
     Interrupted,
     Failed(CommandError),
 }
 
-impl From<CommandError> for Stop {
+impl From<CommandError> for MigrationError {
     fn from(error: CommandError) -> Self {
         Self::Failed(error)
     }
@@ -94,7 +94,14 @@ pub async fn run(
     let source = source_cluster(arguments, global)?;
     match kine::is_kine(&source).await.map_err(unreachable_source)? {
         true => kine::run(&source, cluster, arguments.cut_over).await,
-        false => from_etcd(arguments, Source::connect(source, cluster).await?, cluster).await,
+        false => {
+            from_etcd(
+                arguments,
+                MigrationSource::connect(source, cluster).await?,
+                cluster,
+            )
+            .await
+        }
     }
 }
 
@@ -120,12 +127,12 @@ fn unreachable_source(error: CommandError) -> CommandError {
 
 async fn from_etcd(
     arguments: &MigrateArguments,
-    source: Source,
+    source: MigrationSource,
     cluster: &Cluster,
 ) -> Result<Report, CommandError> {
     // Listed before this importer begins: each belongs to an importer that can no longer finish afterwards.
     let mut alarms = source.cut_over_alarms().await?;
-    let mut target = Target::begin(cluster, source.id()).await?;
+    let mut target = MigrationTarget::begin(cluster, source.id()).await?;
     alarms.retain(|alarm| target.owns(*alarm));
     if target.is_finished() && alarms.is_empty() {
         return Err(CommandError::failed(
@@ -153,11 +160,11 @@ async fn from_etcd(
     loop {
         match attempt(&source, &mut target, arguments.cut_over, &mut interrupt).await {
             Ok(pause) => return finished(&target, Some(pause)).await,
-            Err(Stop::Failed(error)) => return Err(error),
-            Err(Stop::Outdated(reason)) => {
+            Err(MigrationError::Failed(error)) => return Err(error),
+            Err(MigrationError::Outdated(reason)) => {
                 tell(format_args!("almadia: {reason}; resuming from a newer snapshot"))
             }
-            Err(Stop::Interrupted) => {
+            Err(MigrationError::Interrupted) => {
                 let revision = target.revision();
                 let text = format!(
                     "stopped at revision {revision}; etcd is still serving. Run the command again to resume"
@@ -177,11 +184,11 @@ async fn from_etcd(
 
 /// Makes one migration attempt, and returns the duration of the write pause.
 async fn attempt(
-    source: &Source,
-    target: &mut Target,
+    source: &MigrationSource,
+    target: &mut MigrationTarget,
     cuts_over: bool,
     interrupt: &mut Interrupt,
-) -> Result<Duration, Stop> {
+) -> Result<Duration, MigrationError> {
     let auth = interruptible(interrupt, copy::copy_snapshot(source, target)).await?;
     let mut mirror = Mirror::new(source, target);
     if !cuts_over {
@@ -192,15 +199,15 @@ async fn attempt(
 
 async fn interruptible<T>(
     interrupt: &mut Interrupt,
-    work: impl Future<Output = Result<T, Stop>>,
-) -> Result<T, Stop> {
+    work: impl Future<Output = Result<T, MigrationError>>,
+) -> Result<T, MigrationError> {
     tokio::select! {
         done = work => done,
-        _ = interrupt.wait() => Err(Stop::Interrupted),
+        _ = interrupt.wait() => Err(MigrationError::Interrupted),
     }
 }
 
-async fn finished(target: &Target, pause: Option<Duration>) -> Result<Report, CommandError> {
+async fn finished(target: &MigrationTarget, pause: Option<Duration>) -> Result<Report, CommandError> {
     let (revision, keys) = (target.revision(), target.count().await?);
     let urls = target.urls();
     let outcome = match pause {

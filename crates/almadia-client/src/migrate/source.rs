@@ -21,12 +21,12 @@ use crate::error::CommandError;
 /// Maximum lease list attempts, enough to reach an up-to-date member among nine behind a random load balancer.
 const LISTINGS_MAX: usize = 12;
 
-pub(super) struct Source {
+pub(super) struct MigrationSource {
     cluster: Cluster,
     id: u64,
 }
 
-impl Source {
+impl MigrationSource {
     pub(super) async fn connect(cluster: Cluster, target: &Cluster) -> Result<Self, CommandError> {
         let cluster = cluster.with_login(target.login().map(|login| login.without_token()));
         let header = current_header(&cluster).await.map_err(unreachable_source)?;

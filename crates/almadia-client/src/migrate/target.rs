@@ -13,7 +13,7 @@ use bytes::Bytes;
 use prost::Message;
 use tonic::{Code, Streaming};
 
-use super::{Stop, UNBOUNDED, between, current_header, patient, range};
+use super::{MigrationError, UNBOUNDED, between, current_header, patient, range};
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 
@@ -23,7 +23,7 @@ const BATCH_BYTES: usize = 384 << 10;
 /// Maximum payload per request, well below the default request limit of 1.5 MiB.
 const PART_BYTES_MAX: usize = 512 << 10;
 
-pub(super) struct Target {
+pub(super) struct MigrationTarget {
     cluster: Cluster,
     id: u64,
     /// The next request, without its payload.
@@ -34,9 +34,9 @@ pub(super) struct Target {
 }
 
 /// All keys of the target at one revision, in order.
-pub(super) struct Pages(Streaming<RangeStreamResponse>);
+pub(super) struct RangePageStream(Streaming<RangeStreamResponse>);
 
-impl Target {
+impl MigrationTarget {
     /// Begins or resumes the import, fencing off any earlier importer.
     pub(super) async fn begin(cluster: &Cluster, source: u64) -> Result<Self, CommandError> {
         let id = current_header(cluster).await?.cluster_id;
@@ -177,19 +177,23 @@ impl Target {
         .count)
     }
 
-    pub(super) async fn pages(&self, keys_only: bool) -> Result<Pages, CommandError> {
+    pub(super) async fn pages(&self, keys_only: bool) -> Result<RangePageStream, CommandError> {
         self.pages_at(0, keys_only).await
     }
 
     /// Streams all keys at `revision`, where 0 is the current one.
-    pub(super) async fn pages_at(&self, revision: i64, keys_only: bool) -> Result<Pages, CommandError> {
+    pub(super) async fn pages_at(
+        &self,
+        revision: i64,
+        keys_only: bool,
+    ) -> Result<RangePageStream, CommandError> {
         let request = RangeRequest {
             revision,
             keys_only,
             ..between(UNBOUNDED, UNBOUNDED)
         };
         // On a connection of its own: a stream that waits to be read must not hold up other responses.
-        Ok(Pages(
+        Ok(RangePageStream(
             self.cluster
                 .again()
                 .ask(RetryPolicy::Freely, request, KvClient::range_stream)
@@ -199,10 +203,10 @@ impl Target {
     }
 }
 
-impl Pages {
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Stop> {
+impl RangePageStream {
+    pub(super) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, MigrationError> {
         let page = self.0.message().await.map_err(|status| {
-            Stop::Outdated(format!(
+            MigrationError::Outdated(format!(
                 "failed to read the copied keys from the new cluster: {}",
                 status.message()
             ))

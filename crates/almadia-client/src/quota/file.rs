@@ -10,19 +10,19 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use yaml_serde::Value;
 
-use super::limits::{self, Limits};
+use super::limits::{self, QuotaLimitArguments};
 use crate::usage_output::name;
 
 /// One entry in a quota file.
 #[derive(Default)]
-struct Item {
+struct QuotaFileEntry {
     prefix: Option<Bytes>,
     is_preset: bool,
-    limits: Option<Limits>,
+    limits: Option<QuotaLimitArguments>,
 }
 
 /// The source text of an entry's fields, which [`Value`] does not preserve: it turns `100.000` into `100.0`.
-type Spellings = BTreeMap<String, String>;
+type RawFieldValues = BTreeMap<String, String>;
 
 /// Parses the quotas, keyed by prefix. An entry with an explicit prefix overrides a preset's quota for that prefix.
 pub(super) fn parse(content: &[u8]) -> Result<BTreeMap<Bytes, Quota>, String> {
@@ -31,12 +31,12 @@ pub(super) fn parse(content: &[u8]) -> Result<BTreeMap<Bytes, Quota>, String> {
     let list = list
         .as_sequence()
         .ok_or("expected a list of quotas; write [] for none")?;
-    // If this fails, so does `Item::parse`, with a better message.
-    let spellings: Vec<Spellings> = yaml_serde::from_slice(content).unwrap_or_default();
+    // If this fails, so does `QuotaFileEntry::parse`, with a better message.
+    let spellings: Vec<RawFieldValues> = yaml_serde::from_slice(content).unwrap_or_default();
     let (mut quotas, mut listed) = (BTreeMap::new(), BTreeSet::new());
     for (value, number) in list.iter().zip(1_usize..) {
         let in_item = |reason: String| format!("item {number}: {reason}");
-        let item = Item::parse(value, spellings.get(number - 1)).map_err(in_item)?;
+        let item = QuotaFileEntry::parse(value, spellings.get(number - 1)).map_err(in_item)?;
         let is_preset = item.is_preset;
         for quota in item.into_quotas().map_err(in_item)? {
             if quota.prefix.len() > QuotaTable::PREFIX_BYTES_MAX {
@@ -64,8 +64,8 @@ pub(super) fn parse(content: &[u8]) -> Result<BTreeMap<Bytes, Quota>, String> {
     Ok(quotas)
 }
 
-impl Item {
-    fn parse(value: &Value, spellings: Option<&Spellings>) -> Result<Self, String> {
+impl QuotaFileEntry {
+    fn parse(value: &Value, spellings: Option<&RawFieldValues>) -> Result<Self, String> {
         let fields = value
             .as_mapping()
             .ok_or("expected fields such as prefix and bytes")?;

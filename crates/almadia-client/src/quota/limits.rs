@@ -6,34 +6,34 @@ use crate::parse;
 
 /// The new value of a limit; `None` removes the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Limit<T>(pub(super) Option<T>);
+pub(super) struct LimitUpdate<T>(pub(super) Option<T>);
 
 /// The limits that a command changes.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[group(required = true, multiple = true)]
-pub(super) struct Limits {
+pub(super) struct QuotaLimitArguments {
     /// Maximum length of the live keys and values (for example 1GiB), or "none".
     #[arg(long, value_name = "BYTES", value_parser = bytes, allow_negative_numbers = true)]
-    pub(super) bytes: Option<Limit<u64>>,
+    pub(super) bytes: Option<LimitUpdate<u64>>,
     /// Maximum number of live keys, or "none".
     #[arg(long, value_name = "N", value_parser = keys, allow_negative_numbers = true)]
-    pub(super) keys: Option<Limit<u64>>,
+    pub(super) keys: Option<LimitUpdate<u64>>,
     /// Priority of writes under overload: high, normal, low, or "none" for that of the enclosing prefix.
     #[arg(long, value_parser = priority)]
-    pub(super) priority: Option<Limit<i32>>,
+    pub(super) priority: Option<LimitUpdate<i32>>,
     /// Maximum rate of writes, or "none".
     #[arg(long, value_name = "N", value_parser = rate, allow_negative_numbers = true)]
-    pub(super) writes_per_second: Option<Limit<u64>>,
+    pub(super) writes_per_second: Option<LimitUpdate<u64>>,
 }
 
-impl Limits {
+impl QuotaLimitArguments {
     /// Extracts the limits from `quota`.
     pub(super) fn of(quota: &Quota) -> Self {
         Self {
-            bytes: quota.bytes.map(Some).map(Limit),
-            keys: quota.keys.map(Some).map(Limit),
-            priority: quota.priority.map(Some).map(Limit),
-            writes_per_second: quota.writes_per_second.map(Some).map(Limit),
+            bytes: quota.bytes.map(Some).map(LimitUpdate),
+            keys: quota.keys.map(Some).map(LimitUpdate),
+            priority: quota.priority.map(Some).map(LimitUpdate),
+            writes_per_second: quota.writes_per_second.map(Some).map(LimitUpdate),
         }
     }
 
@@ -52,7 +52,7 @@ impl Limits {
     }
 }
 
-pub(super) fn bytes(text: &str) -> Result<Limit<u64>, String> {
+pub(super) fn bytes(text: &str) -> Result<LimitUpdate<u64>, String> {
     limit(text, |text| {
         parse::size(text).or_else(|expected| fractional_size(text).ok_or(expected))
     })
@@ -71,19 +71,19 @@ fn fractional_size(text: &str) -> Option<u64> {
     (bytes < u64::MAX as f64).then_some(bytes as u64)
 }
 
-pub(super) fn keys(text: &str) -> Result<Limit<u64>, String> {
+pub(super) fn keys(text: &str) -> Result<LimitUpdate<u64>, String> {
     limit(text, parse::whole)
 }
 
 /// Parses a rate limit. 0 is rejected, because it could mean either no writes or no limit.
-pub(super) fn rate(text: &str) -> Result<Limit<u64>, String> {
+pub(super) fn rate(text: &str) -> Result<LimitUpdate<u64>, String> {
     limit(text, |text| {
         let rate = parse::whole(text).ok().filter(|rate| *rate > 0);
         rate.ok_or("expected a whole number of at least 1")
     })
 }
 
-pub(super) fn priority(text: &str) -> Result<Limit<i32>, String> {
+pub(super) fn priority(text: &str) -> Result<LimitUpdate<i32>, String> {
     limit(text, |text| {
         let name = format!("PRIORITY_{}", text.trim().to_ascii_uppercase());
         Priority::from_str_name(&name)
@@ -118,13 +118,13 @@ fn reject_ambiguous(text: &str) -> Result<(), String> {
     Err(format!("{number} is ambiguous: {cause}"))
 }
 
-fn limit<T>(text: &str, parse: impl Fn(&str) -> Result<T, &'static str>) -> Result<Limit<T>, String> {
+fn limit<T>(text: &str, parse: impl Fn(&str) -> Result<T, &'static str>) -> Result<LimitUpdate<T>, String> {
     if text.trim().eq_ignore_ascii_case("none") {
-        return Ok(Limit(None));
+        return Ok(LimitUpdate(None));
     }
     reject_ambiguous(text)?;
     let value = parse(text).map_err(|expected| format!("{expected}, or \"none\" for no limit"))?;
-    Ok(Limit(Some(value)))
+    Ok(LimitUpdate(Some(value)))
 }
 
 #[cfg(test)]
@@ -139,20 +139,20 @@ mod tests {
             }
         }
         for text in ["1024", "1_024", "1024.000", "1.024e3", "0x400", "1.0KiB"] {
-            assert_eq!(bytes(text), Ok(Limit(Some(1024))), "{text}");
+            assert_eq!(bytes(text), Ok(LimitUpdate(Some(1024))), "{text}");
         }
         assert_eq!(
             [bytes("0"), bytes("0.125KiB")],
-            [0, 128].map(|limit| Ok(Limit(Some(limit))))
+            [0, 128].map(|limit| Ok(LimitUpdate(Some(limit))))
         );
     }
 
     #[test]
     fn size_accepts_fraction_but_rejects_ambiguous_unit() {
         for text in ["1.5GiB", " 1.5 gib", "1536Mi", "1610612736"] {
-            assert_eq!(bytes(text), Ok(Limit(Some(3 << 29))), "{text}");
+            assert_eq!(bytes(text), Ok(LimitUpdate(Some(3 << 29))), "{text}");
         }
-        assert_eq!(bytes("None"), Ok(Limit(None)));
+        assert_eq!(bytes("None"), Ok(LimitUpdate(None)));
         for text in ["1.5", "1.5GB", "-1.5GiB", "GiB", "1.2.3KiB", "99999999999TiB"] {
             assert!(bytes(text).is_err(), "{text}");
         }
@@ -162,7 +162,7 @@ mod tests {
     fn preset_preserves_raised_limit() {
         let preset = almadia_proto::quota_preset::kubernetes("/registry").remove(0);
         let raised = almadia_proto::message!(Quota { bytes: Some(4 << 30) });
-        let quota = Limits::of(&preset).fill_in(raised);
+        let quota = QuotaLimitArguments::of(&preset).fill_in(raised);
         assert_eq!(
             (quota.bytes, quota.priority),
             (Some(4 << 30), Some(Priority::Low.into()))

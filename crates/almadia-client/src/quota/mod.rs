@@ -22,7 +22,7 @@ use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
 use super::output::Report;
 use super::usage_output::explain;
-use limits::Limits;
+use limits::QuotaLimitArguments;
 
 /// Maximum size of a quota file. Larger files are rejected.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -99,7 +99,7 @@ pub struct QuotaSetArguments {
     /// The prefix; "" for all keys. End it with its separator: /a also covers /ab.
     prefix: OsString,
     #[command(flatten)]
-    limits: Limits,
+    limits: QuotaLimitArguments,
 }
 
 /// Runs the command.
@@ -113,7 +113,12 @@ async fn execute(command: &QuotaCommand, cluster: &Cluster) -> Result<Report, Co
     let bytes = |prefix: &OsString| Bytes::copy_from_slice(prefix.as_bytes());
     match command {
         QuotaCommand::Set(QuotaSetArguments { prefix, limits }) => {
-            merge(cluster, vec![(bytes(prefix), limits.clone())], Limits::merge_into).await
+            merge(
+                cluster,
+                vec![(bytes(prefix), limits.clone())],
+                QuotaLimitArguments::merge_into,
+            )
+            .await
         }
         QuotaCommand::List => Ok(render::quotas(&Vec::from_iter(
             list(cluster).await?.into_values(),
@@ -126,8 +131,8 @@ async fn execute(command: &QuotaCommand, cluster: &Cluster) -> Result<Report, Co
             let preset = quota_preset::kubernetes(prefix);
             let changes = preset
                 .iter()
-                .map(|quota| (quota.prefix.clone(), Limits::of(quota)));
-            merge(cluster, changes.collect(), Limits::fill_in).await
+                .map(|quota| (quota.prefix.clone(), QuotaLimitArguments::of(quota)));
+            merge(cluster, changes.collect(), QuotaLimitArguments::fill_in).await
         }
         QuotaCommand::Apply { file, prune } => apply(cluster, read_file(file)?, *prune).await,
     }
@@ -136,8 +141,8 @@ async fn execute(command: &QuotaCommand, cluster: &Cluster) -> Result<Report, Co
 /// Updates the specified limits of each prefix, preserving its other limits.
 async fn merge(
     cluster: &Cluster,
-    changes: Vec<(Bytes, Limits)>,
-    combine: fn(&Limits, Quota) -> Quota,
+    changes: Vec<(Bytes, QuotaLimitArguments)>,
+    combine: fn(&QuotaLimitArguments, Quota) -> Quota,
 ) -> Result<Report, CommandError> {
     let mut existing = list(cluster).await?;
     let mut statuses = Vec::new();

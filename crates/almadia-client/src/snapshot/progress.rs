@@ -3,7 +3,7 @@
 use almadia_snapshot::UnpackProgress;
 
 use crate::output::size;
-use crate::progress::Progress;
+use crate::progress::ProgressReporter;
 
 /// Returns a callback that prints the progress and the remaining time on standard error.
 pub fn unpack_progress() -> impl FnMut(UnpackProgress) {
@@ -16,7 +16,7 @@ pub fn unpack_progress() -> impl FnMut(UnpackProgress) {
               ..
           }| {
         progress
-            .get_or_insert_with(Progress::new)
+            .get_or_insert_with(ProgressReporter::new)
             .show_share(done, total, || {
                 if counts_bytes {
                     format!(

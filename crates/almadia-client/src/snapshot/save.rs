@@ -27,7 +27,7 @@ use crate::error_class::without_origin;
 use crate::etcdctl::PrintableResponse;
 use crate::interrupt::Interrupt;
 use crate::output::{Report, size, tell};
-use crate::progress::Progress;
+use crate::progress::ProgressReporter;
 
 /// Length of the trailing SHA-256 checksum.
 const DIGEST_BYTES: usize = 32;
@@ -232,7 +232,7 @@ async fn download_by(
     }
     let mut received = DownloadState::new();
     let mut limiter = RateLimiter::new(max_rate);
-    let mut progress = Progress::new();
+    let mut progress = ProgressReporter::new();
     let (mut version, mut is_etcd) = (String::new(), false);
     while let Some(piece) = next(&mut pieces, cluster.timeout()).await? {
         is_etcd |= received.bytes == 0 && is_bbolt(&piece.blob);

@@ -14,10 +14,10 @@ use rustix::termios::tcgetwinsize;
 use super::cluster::{Cluster, Service};
 use super::error::CommandError;
 use super::global::Output;
-use super::output::{Reader, Report, print_on, tell_line};
+use super::output::{Report, StdoutState, print_on, tell_line};
 use super::usage_output::explain;
 use super::{fan_out, members};
-use summary::Summary;
+use summary::ActivitySummary;
 
 /// Interval between reports.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -96,7 +96,7 @@ pub async fn run(
         let report = summary.render(arguments.sort, rows_max.min(arguments.limit as usize));
         let (before, after) = if is_live { (CLEAR_SCREEN, "") } else { ("", "\n") };
         let text = format!("{before}{}{after}", String::from_utf8_lossy(&report.text));
-        if print_on(output, &text, &report.json)? == Reader::Gone {
+        if print_on(output, &text, &report.json)? == StdoutState::Gone {
             return Ok(Report::printed());
         }
         summary = loop {
@@ -120,7 +120,7 @@ fn rows_on_screen() -> usize {
 }
 
 /// Queries the given endpoints as well as the advertised ones, which are unreachable behind a port forward.
-async fn ask(arguments: &TopArguments, cluster: &Cluster) -> Result<Summary, CommandError> {
+async fn ask(arguments: &TopArguments, cluster: &Cluster) -> Result<ActivitySummary, CommandError> {
     let mut members = members::list(cluster, false).await?;
     members.retain(members::is_started);
     let mut addresses = cluster.addresses().to_vec();
@@ -143,7 +143,7 @@ async fn ask(arguments: &TopArguments, cluster: &Cluster) -> Result<Summary, Com
     fan_out::somebody(&asked).map_err(|error| explain(error, "top"))?;
     let responses = asked.into_iter().filter_map(|asked| asked.answer.ok());
     let responses = BTreeMap::from_iter(responses.map(|response| (response.member_id, response)));
-    let mut summary = Summary::default();
+    let mut summary = ActivitySummary::default();
     for member in &members {
         summary.add(&member.name, responses.get(&member.id));
     }

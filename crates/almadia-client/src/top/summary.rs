@@ -24,18 +24,18 @@ const HEADER: [&str; 6] = [
 
 /// The activity of the members that responded.
 #[derive(Debug, Default)]
-pub(super) struct Summary {
+pub(super) struct ActivitySummary {
     members: Vec<String>,
     missing: Vec<String>,
-    total: Rates,
-    prefixes: BTreeMap<Bytes, Rates>,
-    keys: BTreeMap<Bytes, Rates>,
-    clients: BTreeMap<Bytes, Rates>,
+    total: ActivityRates,
+    prefixes: BTreeMap<Bytes, ActivityRates>,
+    keys: BTreeMap<Bytes, ActivityRates>,
+    clients: BTreeMap<Bytes, ActivityRates>,
 }
 
 /// Request, byte and event rates per second.
 #[derive(Clone, Copy, Debug, Default)]
-struct Rates {
+struct ActivityRates {
     writes: f64,
     written_bytes: f64,
     reads: f64,
@@ -44,7 +44,7 @@ struct Rates {
     rejected: f64,
 }
 
-impl Summary {
+impl ActivitySummary {
     /// Adds a member's response, or records the member as missing.
     pub(super) fn add(&mut self, member: &str, response: Option<&TopResponse>) {
         let Some(response) = response else {
@@ -99,12 +99,12 @@ impl Summary {
 
 /// Returns the busiest rows. `is_below` takes the suffix of a longer name and decides whether that row is a child.
 fn busiest(
-    sums: &BTreeMap<Bytes, Rates>,
+    sums: &BTreeMap<Bytes, ActivityRates>,
     order: TopOrder,
     limit: usize,
     is_below: fn(&[u8]) -> bool,
-) -> Vec<(&Bytes, &Rates)> {
-    let is_dominated = |key: &Bytes, rates: &Rates| {
+) -> Vec<(&Bytes, &ActivityRates)> {
+    let is_dominated = |key: &Bytes, rates: &ActivityRates| {
         let following = sums.range(key.clone()..).skip(1);
         let mut longer = following.map_while(|(other, part)| Some((other.strip_prefix(&key[..])?, part)));
         longer.any(|(rest, part)| is_below(rest) && part.of(order) >= DOMINANT_SHARE * rates.of(order))
@@ -116,7 +116,7 @@ fn busiest(
     rows
 }
 
-impl Rates {
+impl ActivityRates {
     fn add(&mut self, activity: &Activity, seconds: f64) {
         self.writes += activity.writes as f64 / seconds;
         self.written_bytes += activity.written_bytes as f64 / seconds;
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn sums_members_and_lists_most_specific_prefix_first() {
-        let mut summary = Summary::default();
+        let mut summary = ActivitySummary::default();
         summary.add(
             "a",
             Some(&response(

@@ -21,11 +21,11 @@ pub(super) struct ShareController {
     steps: u32,
     has_requests: bool,
     has_backlog: bool,
-    latencies: [Latency; 2],
+    latencies: [LatencyTracker; 2],
 }
 
 #[derive(Debug, Default)]
-struct Latency {
+struct LatencyTracker {
     sum: Duration,
     count: u32,
     baseline_seconds: Option<f64>,
@@ -73,7 +73,7 @@ impl ShareController {
     }
 }
 
-impl Latency {
+impl LatencyTracker {
     /// Ends the period and returns whether requests were delayed, or `None` if there were no requests.
     fn end_period(&mut self, is_baseline: bool) -> Option<bool> {
         let mean = std::mem::take(&mut self.sum)

@@ -78,10 +78,10 @@ pub enum Foreground {
 
 /// Schedules the background work of one member. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct BackgroundScheduler(Arc<Mutex<Schedule>>);
+pub struct BackgroundScheduler(Arc<Mutex<SchedulerState>>);
 
 #[derive(Debug, Default)]
-struct Schedule {
+struct SchedulerState {
     controller: ShareController,
     period_start: Option<Instant>,
     /// Time at which the accumulated pauses of all slices end.
@@ -166,7 +166,7 @@ impl BackgroundScheduler {
     }
 
     /// Locks the schedule and ends the period lazily, so that an idle member needs no timer.
-    fn schedule(&self, now: Instant) -> MutexGuard<'_, Schedule> {
+    fn schedule(&self, now: Instant) -> MutexGuard<'_, SchedulerState> {
         let mut schedule = self.0.lock().expect("no panic while the schedule is locked");
         let start = *schedule.period_start.get_or_insert(now);
         if now >= start + PERIOD {
@@ -181,7 +181,7 @@ impl BackgroundScheduler {
     }
 }
 
-impl Schedule {
+impl SchedulerState {
     fn active_since(&self, since: Instant) -> impl Iterator<Item = BackgroundJob> {
         let jobs = self.jobs.iter();
         jobs.filter(move |(_, activity)| activity.running_slices > 0 || activity.last_end >= Some(since))

@@ -10,7 +10,7 @@ pub(crate) mod rules;
 use crate::wire::control::WireClusterTime;
 use almadia_command::Term;
 use almadia_command::planted::Mutant;
-use rules::Anchor;
+use rules::ClockAnchor;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub struct ClusterClock {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct ClockState {
-    anchor: Option<Anchor>,
+    anchor: Option<ClockAnchor>,
     /// The latest term in which no timestamp is expected, so that proposals do not wait for one.
     unavailable_in: Option<Term>,
 }
@@ -124,7 +124,7 @@ impl ClusterClock {
         match received {
             None => self.set_unavailable(term),
             Some(WireClusterTime { time_ms: 0, .. }) => {}
-            Some(WireClusterTime { time_ms, is_slowed }) => self.set_anchor(Anchor {
+            Some(WireClusterTime { time_ms, is_slowed }) => self.set_anchor(ClockAnchor {
                 time_ms,
                 monotonic_ms: self.monotonic_ms(),
                 is_slowed,
@@ -132,11 +132,11 @@ impl ClusterClock {
         }
     }
 
-    pub(crate) fn anchor(&self) -> Option<Anchor> {
+    pub(crate) fn anchor(&self) -> Option<ClockAnchor> {
         self.state.borrow().anchor
     }
 
-    pub(crate) fn set_anchor(&self, anchor: Anchor) {
+    pub(crate) fn set_anchor(&self, anchor: ClockAnchor) {
         self.state.send_modify(|state| state.anchor = Some(anchor));
     }
 

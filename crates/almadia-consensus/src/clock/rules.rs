@@ -15,7 +15,7 @@ const STEP_CONFIRMATION_MS: u64 = 10 * 60 * 1000;
 
 /// A cluster time paired with the corresponding reading of this member's monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Anchor {
+pub(crate) struct ClockAnchor {
     pub(crate) time_ms: u64,
     pub(crate) monotonic_ms: u64,
     /// The time is ahead of the wall clocks, and advances at [`SLOWED_PERCENT`].
@@ -24,7 +24,7 @@ pub(crate) struct Anchor {
 
 /// The inputs to one round of clock synchronization.
 #[derive(Clone, Debug)]
-pub(crate) struct Round {
+pub(crate) struct ClockSyncRound {
     pub(crate) voters_count: usize,
     /// Current wall-clock readings of the responding voters, including the leader.
     pub(crate) readings: Vec<u64>,
@@ -44,7 +44,7 @@ pub(crate) struct ClockRules {
     step_since_ms: Option<u64>,
 }
 
-impl Anchor {
+impl ClockAnchor {
     pub(crate) fn time_at(self, monotonic_ms: u64) -> u64 {
         let elapsed_ms = monotonic_ms.saturating_sub(self.monotonic_ms);
         let percent = if self.is_slowed { SLOWED_PERCENT } else { 100 };
@@ -53,7 +53,7 @@ impl Anchor {
     }
 }
 
-impl Round {
+impl ClockSyncRound {
     pub(crate) fn has_majority(&self) -> bool {
         self.readings.len() >= self.majority()
     }
@@ -80,7 +80,11 @@ impl Round {
 
 impl ClockRules {
     /// Returns the anchor after a round. An inconclusive round keeps `anchor`.
-    pub(crate) fn next(&mut self, anchor: Option<Anchor>, round: &Round) -> Option<Anchor> {
+    pub(crate) fn next(
+        &mut self,
+        anchor: Option<ClockAnchor>,
+        round: &ClockSyncRound,
+    ) -> Option<ClockAnchor> {
         let anchored_ms = anchor.map_or(0, |anchor| anchor.time_at(round.monotonic_ms));
         let present_ms = anchored_ms.max(round.log_time_ms);
         // Do not guess the initial time while a voter that could break the tie may still respond.
@@ -105,7 +109,7 @@ impl ClockRules {
         let is_slowed = wall_ms < round.log_time_ms;
         // Replacing a slowed anchor in every round would lose a fraction of a millisecond each time.
         let kept = anchor.filter(|anchor| is_slowed && anchor.is_slowed && anchored_ms == present_ms);
-        kept.or(Some(Anchor {
+        kept.or(Some(ClockAnchor {
             time_ms: if is_slowed { present_ms } else { wall_ms },
             monotonic_ms: round.monotonic_ms,
             is_slowed,

@@ -9,7 +9,7 @@ mod rules;
 use crate::membership::{self, ClusterMember};
 use crate::raft_handle::RaftHandle;
 use almadia_command::{Author, Cause, ClusterVersion, ControlKind, LogIndex, Term};
-use rules::{Support, UpgradeBlocker};
+use rules::{UpgradeBlocker, VersionSupport};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -170,7 +170,12 @@ impl VersionUpgrader {
             name => (name.to_owned(), self.support_of(member, term)),
         };
         let own = members.iter().find(|member| member.id == self.handle.own);
-        let unlisted = || (self.handle.own.to_string(), Support::UpTo(self.version_max));
+        let unlisted = || {
+            (
+                self.handle.own.to_string(),
+                VersionSupport::UpTo(self.version_max),
+            )
+        };
         let mut supports = vec![own.map_or_else(unlisted, named)];
         supports.extend(
             members
@@ -183,18 +188,18 @@ impl VersionUpgrader {
         rules::next_version(view.cluster_version(), is_downgrading, &supports)
     }
 
-    fn support_of(&self, member: &ClusterMember, term: Term) -> Support {
+    fn support_of(&self, member: &ClusterMember, term: Term) -> VersionSupport {
         if member.id == self.handle.own {
-            return Support::UpTo(self.version_max);
+            return VersionSupport::UpTo(self.version_max);
         }
         let info = &member.info;
         let is_unclaimed = (info.voter_to_be || !member.votes) && info.instance == 0;
         match self.handle.last_heartbeat(member.id.0, term) {
             Some(response) => response
                 .version_max
-                .map_or(Support::EarlierRelease, Support::UpTo),
-            None if is_unclaimed && info.client_urls.is_empty() => Support::NotStarted,
-            None => Support::Unreachable,
+                .map_or(VersionSupport::EarlierRelease, VersionSupport::UpTo),
+            None if is_unclaimed && info.client_urls.is_empty() => VersionSupport::NotStarted,
+            None => VersionSupport::Unreachable,
         }
     }
 

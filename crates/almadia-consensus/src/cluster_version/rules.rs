@@ -6,7 +6,7 @@ use std::fmt;
 
 /// The highest cluster version that a member accepts, as far as the leader knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Support {
+pub(super) enum VersionSupport {
     /// The member has recently reported this maximum version.
     UpTo(ClusterVersion),
     /// The member responds without a version.
@@ -23,13 +23,13 @@ pub(super) enum UpgradeBlocker {
     /// A downgrade is enabled through etcd's Downgrade API.
     Downgrade,
     /// The member with this name does not accept a higher version.
-    Member(String, Support),
+    Member(String, VersionSupport),
 }
 
 impl UpgradeBlocker {
     /// Returns whether the next heartbeat may unblock the upgrade.
     pub(super) fn may_be_brief(&self) -> bool {
-        matches!(self, Self::Member(_, Support::Unreachable))
+        matches!(self, Self::Member(_, VersionSupport::Unreachable))
     }
 }
 
@@ -40,14 +40,16 @@ impl fmt::Display for UpgradeBlocker {
         };
         match support {
             // 0.2.0 reports this version without any flag.
-            Support::UpTo(version) if *version >= ClusterVersion::HISTORY => write!(
+            VersionSupport::UpTo(version) if *version >= ClusterVersion::HISTORY => write!(
                 formatter,
                 "member {name} runs an earlier release or has --max-cluster-version {version}"
             ),
-            Support::UpTo(version) => write!(formatter, "member {name} has --max-cluster-version {version}"),
-            Support::EarlierRelease => write!(formatter, "member {name} runs an earlier release"),
-            Support::Unreachable => write!(formatter, "member {name} is not reachable"),
-            Support::NotStarted => write!(formatter, "member {name} has not started"),
+            VersionSupport::UpTo(version) => {
+                write!(formatter, "member {name} has --max-cluster-version {version}")
+            }
+            VersionSupport::EarlierRelease => write!(formatter, "member {name} runs an earlier release"),
+            VersionSupport::Unreachable => write!(formatter, "member {name} is not reachable"),
+            VersionSupport::NotStarted => write!(formatter, "member {name} has not started"),
         }
     }
 }
@@ -56,14 +58,16 @@ impl fmt::Display for UpgradeBlocker {
 pub(super) fn next_version(
     current: ClusterVersion,
     is_downgrading: bool,
-    members: &[(String, Support)],
+    members: &[(String, VersionSupport)],
 ) -> Result<ClusterVersion, UpgradeBlocker> {
     if is_downgrading {
         return Err(UpgradeBlocker::Downgrade);
     }
-    let accepted = |support: &Support| match support {
-        Support::UpTo(version) => *version,
-        Support::EarlierRelease | Support::Unreachable | Support::NotStarted => ClusterVersion::INITIAL,
+    let accepted = |support: &VersionSupport| match support {
+        VersionSupport::UpTo(version) => *version,
+        VersionSupport::EarlierRelease | VersionSupport::Unreachable | VersionSupport::NotStarted => {
+            ClusterVersion::INITIAL
+        }
     };
     let considered = if Mutant::VersionRaisedEarly.is_planted() {
         1
@@ -72,7 +76,12 @@ pub(super) fn next_version(
     };
     // A lasting reason is more useful than a member that has merely not responded yet.
     let (name, support) = (members.iter().take(considered))
-        .min_by_key(|(_, support)| (accepted(support).max(current), *support == Support::Unreachable))
+        .min_by_key(|(_, support)| {
+            (
+                accepted(support).max(current),
+                *support == VersionSupport::Unreachable,
+            )
+        })
         .expect("the leader is a member");
     match accepted(support) {
         version if version > current => Ok(version),
@@ -82,11 +91,11 @@ pub(super) fn next_version(
 
 #[cfg(test)]
 mod tests {
-    use super::Support::{EarlierRelease, NotStarted, Unreachable, UpTo};
+    use super::VersionSupport::{EarlierRelease, NotStarted, Unreachable, UpTo};
     use super::*;
 
-    fn decide(is_downgrading: bool, supports: &[Support]) -> Result<u32, String> {
-        let named = |(number, support): (usize, &Support)| (format!("m{number}"), *support);
+    fn decide(is_downgrading: bool, supports: &[VersionSupport]) -> Result<u32, String> {
+        let named = |(number, support): (usize, &VersionSupport)| (format!("m{number}"), *support);
         let members: Vec<_> = supports.iter().enumerate().map(named).collect();
         let next = next_version(ClusterVersion::INITIAL, is_downgrading, &members);
         next.map(|version| version.0).map_err(|hold| hold.to_string())
@@ -114,7 +123,7 @@ mod tests {
 
     #[test]
     fn blocked_upgrade_from_version_3_mentions_earlier_release() {
-        let hold = UpgradeBlocker::Member("m2".to_owned(), Support::UpTo(ClusterVersion::HISTORY));
+        let hold = UpgradeBlocker::Member("m2".to_owned(), VersionSupport::UpTo(ClusterVersion::HISTORY));
         assert_eq!(
             hold.to_string(),
             "member m2 runs an earlier release or has --max-cluster-version 3"

@@ -17,19 +17,19 @@ use crate::error::{ConsensusStopped, ended};
 use crate::group_commit::{GroupCommit, ProposalBatch};
 use crate::idle::{self, Ticker};
 use crate::inbound::{self, ControlService, ControlTraffic};
-use crate::leader_lease::{Announcements, LeaderLease};
+use crate::leader_lease::{LeaderLease, SentLeaderState};
 use crate::leader_state::{self, LastContact, RaftStatus};
 use crate::liveness::Liveness;
 use crate::log_storage::LogStorage;
 use crate::metrics::RaftMetrics;
 use crate::network::{Lane, PeerAddress, PeerNetwork, Pipe};
-use crate::outbound::{self, Outbound, StateSource};
+use crate::outbound::{self, OutboundSnapshotSource, PeerClientFactory};
 use crate::raft::{RejectionSink, from_index};
 use crate::raft_handle::RaftHandle;
 use crate::read_index::ReadIndexService;
 use crate::saved_term::SavedTerm;
 use crate::settings::Settings;
-use crate::state_machine::{Checkpoints, Raft, StateMachine};
+use crate::state_machine::{CheckpointWriter, Raft, StateMachine};
 use crate::storage_thread::{NewestView, StorageHandle};
 use almadia_command::membership::MemberInfo;
 use almadia_command::{ClusterVersion, LogIndex, MemberId, Proposal, Term};
@@ -46,7 +46,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Interval, Sleep};
 
 /// The dependencies needed to start consensus.
-pub struct Parts {
+pub struct ConsensusDependencies {
     /// ID of the local member.
     pub own: MemberId,
     /// Raft timer settings.
@@ -104,11 +104,11 @@ pub struct Consensus {
     ticker: Ticker,
     wal: Wal,
     group_commit: GroupCommit,
-    checkpoints: Checkpoints,
+    checkpoints: CheckpointWriter,
     keeper: StorageHandle,
     network: Arc<dyn PeerNetwork>,
-    state: StateSource,
-    receptions: inbound::SnapshotReceptions,
+    state: OutboundSnapshotSource,
+    receptions: inbound::InboundSnapshots,
     /// True while this member rejects entries from the leader.
     rejects_entries: Arc<watch::Sender<bool>>,
     lease: LeaderLease,
@@ -122,7 +122,9 @@ impl Consensus {
     ///
     /// # Errors
     /// When the log or the store cannot be loaded.
-    pub fn start(parts: Parts) -> Pin<Box<dyn Future<Output = Result<Self, ConsensusStopped>> + Send>> {
+    pub fn start(
+        parts: ConsensusDependencies,
+    ) -> Pin<Box<dyn Future<Output = Result<Self, ConsensusStopped>> + Send>> {
         Self::start_with(parts, StartOptions::default())
     }
 
@@ -131,7 +133,7 @@ impl Consensus {
     /// # Errors
     /// When the log or the store cannot be loaded.
     pub fn start_with(
-        parts: Parts,
+        parts: ConsensusDependencies,
         options: StartOptions,
     ) -> Pin<Box<dyn Future<Output = Result<Self, ConsensusStopped>> + Send>> {
         Box::pin(async move {
@@ -149,7 +151,7 @@ impl Consensus {
     }
 
     async fn assemble(
-        parts: Parts,
+        parts: ConsensusDependencies,
         liveness: Arc<Liveness>,
         options: StartOptions,
     ) -> Result<Self, ConsensusStopped> {
@@ -166,9 +168,9 @@ impl Consensus {
         let log = LogStorage::new(wal.clone(), checkpoint, term, metrics.clone(), liveness.clone())
             .with_file_reader(options.apply_runtime);
         let (checkpoints, views) = (machine.checkpoints(), view.clone());
-        let state = StateSource::new(keeper.clone(), NewestView::new(move || views.load_full()));
-        let (announced, running) = (Announcements::default(), Arc::<OnceLock<_>>::default());
-        let outbound = Outbound::new(
+        let state = OutboundSnapshotSource::new(keeper.clone(), NewestView::new(move || views.load_full()));
+        let (announced, running) = (SentLeaderState::default(), Arc::<OnceLock<_>>::default());
+        let outbound = PeerClientFactory::new(
             own,
             network.clone(),
             state.clone(),
@@ -216,7 +218,7 @@ impl Consensus {
             keeper,
             network,
             state,
-            receptions: inbound::SnapshotReceptions::default(),
+            receptions: inbound::InboundSnapshots::default(),
             rejects_entries: Arc::new(watch::channel(false).0),
             lease,
             vote_delay,

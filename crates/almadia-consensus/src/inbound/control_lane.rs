@@ -6,7 +6,7 @@ use crate::leader_state::LastContact;
 use crate::liveness::health::STALL_MAX;
 use crate::liveness::{LeaderLossCause, Liveness};
 use crate::network::Pipe;
-use crate::raft::{RaftLogId, RaftVote, Types, from_position};
+use crate::raft::{RaftLogId, RaftVote, TypeConfig, from_position};
 use crate::saved_term::SavedTerm;
 use crate::settings::VOTE_TIMEOUT;
 use crate::state_machine::Raft;
@@ -185,7 +185,7 @@ impl ControlService {
     /// Passes a heartbeat to openraft, and returns as soon as openraft has renewed the leader's lease. openraft's own
     /// response also waits for all earlier entries to be synced, although a heartbeat acknowledges none of them.
     async fn process_heartbeat(&self, heartbeat: WireHeartbeat) -> Result<WireHeartbeatResponse, String> {
-        let (vote, received_at): (RaftVote, _) = (heartbeat.vote.into(), Types::now());
+        let (vote, received_at): (RaftVote, _) = (heartbeat.vote.into(), TypeConfig::now());
         // openraft queues a response for each accepted heartbeat until the disk returns. One that names an entry after
         // the end of the log renews the lease too, but is rejected at once.
         let is_hung = self.liveness.syncs.sample().0 >= STALL_MAX;
@@ -236,7 +236,7 @@ impl ControlService {
     }
 }
 
-fn vote_response(response: &VoteResponse<Types>) -> ResponseKind {
+fn vote_response(response: &VoteResponse<TypeConfig>) -> ResponseKind {
     ResponseKind::Vote(WireVoteResponse {
         vote: (&response.vote).into(),
         granted: response.vote_granted || planted(Bug::VoteAlwaysGranted),

@@ -35,7 +35,7 @@ impl HeartbeatResponse {
 }
 
 #[derive(Debug, Default)]
-struct Contact {
+struct PeerContact {
     /// Time of the last response of any kind.
     reachable_at: Option<Instant>,
     heartbeat: Option<HeartbeatResponse>,
@@ -47,7 +47,7 @@ struct Contact {
 
 /// The latest responses from all peers.
 #[derive(Debug, Default)]
-pub(crate) struct PeerContacts(Mutex<BTreeMap<u64, Contact>>);
+pub(crate) struct PeerContacts(Mutex<BTreeMap<u64, PeerContact>>);
 
 impl PeerContacts {
     pub(crate) fn record_reachable(&self, peer: u64) {
@@ -106,7 +106,7 @@ impl PeerContacts {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Contact>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, PeerContact>> {
         self.0.lock().expect("no panic while the contacts are locked")
     }
 }

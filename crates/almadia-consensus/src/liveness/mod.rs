@@ -16,12 +16,12 @@ pub(crate) use contacts::{HeartbeatResponse, PeerContacts};
 pub use health::{Health, HealthProblem, Resources};
 pub(crate) use health::{PeerHealth, QuorumHealth};
 pub(crate) use pacing::CampaignPacing;
-pub(crate) use placement::{Placement, TransferReason, Voter};
+pub(crate) use placement::{LeaderPlacement, TransferReason, Voter};
 pub(crate) use quorum::{is_majority, majority_bound};
 pub(crate) use syncs::SyncMonitor;
 
 use crate::clock::ClusterClock;
-use crate::rollback::Rollbacks;
+use crate::rollback::RollbackTracker;
 use crate::settings::Settings;
 use almadia_command::Term;
 use std::sync::{Mutex, MutexGuard};
@@ -48,7 +48,7 @@ pub(crate) struct Liveness {
     pub(crate) pacing: CampaignPacing,
     pub(crate) contacts: PeerContacts,
     pub(crate) clock: ClusterClock,
-    pub(crate) rollbacks: Rollbacks,
+    pub(crate) rollbacks: RollbackTracker,
     /// The fixed duration of the leader lease that followers grant.
     pub(crate) lease: Duration,
     state: Mutex<LivenessState>,
@@ -72,7 +72,7 @@ impl Liveness {
             pacing: CampaignPacing::new(settings),
             contacts: PeerContacts::default(),
             clock: ClusterClock::new(),
-            rollbacks: Rollbacks::default(),
+            rollbacks: RollbackTracker::default(),
             lease: Duration::from_millis(settings.election_max_ms),
             state: Mutex::default(),
         }

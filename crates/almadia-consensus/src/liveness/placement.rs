@@ -52,7 +52,7 @@ pub(crate) enum TransferReason {
 
 /// Per-term state from which the leader decides on a leadership transfer.
 #[derive(Debug, Default)]
-pub(crate) struct Placement {
+pub(crate) struct LeaderPlacement {
     problem_since: Option<Instant>,
     voters: BTreeMap<MemberId, VoterHistory>,
 }
@@ -64,7 +64,7 @@ struct VoterHistory {
     eligible_since: Option<Instant>,
 }
 
-impl Placement {
+impl LeaderPlacement {
     /// Updates the state and returns the transfer to start, if any. `last` is the leader's last log index.
     pub(crate) fn decide(
         &mut self,
@@ -146,7 +146,7 @@ mod tests {
             leader_priority: 1,
             ..Health::default()
         };
-        let (mut placement, start) = (Placement::default(), Instant::now());
+        let (mut placement, start) = (LeaderPlacement::default(), Instant::now());
         (0..60_000).step_by(100).find_map(|ms| {
             let now = (LAST, start + Duration::from_millis(ms));
             let (to, _) = placement.decide(&own, QuorumHealth::default(), &voters(ms), now)?;
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn priority_transfer_waits_while_majority_disks_are_slow() {
-        let (mut placement, start) = (Placement::default(), Instant::now());
+        let (mut placement, start) = (LeaderPlacement::default(), Instant::now());
         let mut decide = |sync_latency, elapsed| {
             let quorum = QuorumHealth {
                 sync_latency,

@@ -6,12 +6,12 @@
 use super::client::PeerClient;
 use super::commit_delay::CommitDelay;
 use super::error::{RpcError, network_error};
-use crate::leader_lease::Announcements;
+use crate::leader_lease::SentLeaderState;
 use crate::liveness::Liveness;
 use crate::metrics::PeerMetrics;
 use crate::network::{Lane, Pipe};
 use crate::purge_guard::{PURGE_DELAY_MAX, PurgeGuards};
-use crate::raft::{Types, to_position};
+use crate::raft::{TypeConfig, to_position};
 use crate::wire::append::{decode_response, encode_batch};
 use almadia_command::{LogIndex, MemberId, Term};
 use bytes::Bytes;
@@ -34,13 +34,13 @@ const BYTES_IN_FLIGHT_MAX: usize = 8 * 1024 * 1024;
 /// Response timeout for a stream. It is suspended while the peer reports pending disk syncs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) type AppendStream<'s> = BoxStream<'s, Result<StreamAppendResult<Types>, RpcError>>;
+pub(super) type AppendStream<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>;
 
 const OVERTAKEN: &str = "the peer has fallen behind the retained log";
 
 /// State that a session shares with the rest of the member.
 struct SharedState {
-    announced: Announcements,
+    announced: SentLeaderState,
     peer_metrics: Arc<PeerMetrics>,
     liveness: Arc<Liveness>,
     purge_guards: PurgeGuards,
@@ -55,7 +55,7 @@ struct AppendSession<'s, S> {
     outgoing: Option<Bytes>,
     commit_delay: CommitDelay,
     /// A delayed empty batch and its send deadline. A later batch replaces it.
-    delayed: Option<(AppendEntriesRequest<Types>, Instant)>,
+    delayed: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
     /// The size and previous log index of each in-flight batch, in send order.
     in_flight: VecDeque<(usize, LogIndex)>,
     in_flight_bytes: usize,
@@ -73,7 +73,7 @@ struct AppendSession<'s, S> {
 /// down peer in a busy loop.
 pub(super) async fn stream<S>(client: &mut PeerClient, mut input: S) -> Result<AppendStream<'_>, RpcError>
 where
-    S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
     let Some(first) = input.next().await else {
         return Ok(futures_util::stream::empty().boxed());
@@ -105,12 +105,12 @@ where
 
 impl<'s, S> AppendSession<'s, S>
 where
-    S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
     fn begin(
         idle_pipe: &'s mut Option<Pipe>,
         (peer, pipe): (MemberId, Pipe),
-        (first, input): (AppendEntriesRequest<Types>, S),
+        (first, input): (AppendEntriesRequest<TypeConfig>, S),
         shared: SharedState,
     ) -> Self {
         let mut session = Self {
@@ -133,7 +133,7 @@ where
     }
 
     /// Sends or delays the next batch. It supersedes any delayed batch, whose commit index cannot be higher.
-    fn on_batch(&mut self, batch: AppendEntriesRequest<Types>) {
+    fn on_batch(&mut self, batch: AppendEntriesRequest<TypeConfig>) {
         self.delayed = None;
         match self.commit_delay.until(&batch, Instant::now()) {
             Some(until) => self.delayed = Some((batch, until)),
@@ -141,7 +141,7 @@ where
         }
     }
 
-    fn send(&mut self, batch: &AppendEntriesRequest<Types>) {
+    fn send(&mut self, batch: &AppendEntriesRequest<TypeConfig>) {
         self.shared
             .announced
             .record_commit(to_position(batch.leader_commit.as_ref()).0);
@@ -156,7 +156,7 @@ where
     }
 
     /// Sends batches until a response arrives; `None` if every batch is sent and acknowledged.
-    async fn next_response(&mut self) -> Option<Result<StreamAppendResult<Types>, RpcError>> {
+    async fn next_response(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
         loop {
             let can_send = self.outgoing.is_none()
                 && self.in_flight.len() < BATCHES_IN_FLIGHT_MAX
@@ -239,13 +239,13 @@ async fn next_batch<S: Stream + Unpin>(input: &mut Option<S>) -> Option<S::Item>
 }
 
 type Step<'s, S> = Option<(
-    Result<StreamAppendResult<Types>, RpcError>,
+    Result<StreamAppendResult<TypeConfig>, RpcError>,
     Option<AppendSession<'s, S>>,
 )>;
 
 async fn next<S>(session: Option<AppendSession<'_, S>>) -> Step<'_, S>
 where
-    S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
     let mut session = session?;
     let Some(response) = session.next_response().await else {

@@ -3,12 +3,12 @@
 use super::address::CurrentPeerAddress;
 use super::control::ControlLink;
 use super::error::{RpcError, network_error, unreachable_peer};
-use super::snapshot::StateSource;
-use crate::leader_lease::Announcements;
+use super::snapshot::OutboundSnapshotSource;
+use crate::leader_lease::SentLeaderState;
 use crate::liveness::Liveness;
 use crate::metrics::{PeerMetrics, RaftMetrics};
 use crate::network::{Lane, PeerNetwork, Pipe};
-use crate::raft::Types;
+use crate::raft::TypeConfig;
 use crate::wire::control::{RequestKind, ResponseKind};
 use almadia_command::MemberId;
 use openraft::errors::{RPCError, Timeout};
@@ -55,7 +55,7 @@ impl PeerRequests {
         &self,
         request: RequestKind,
         limit: Duration,
-    ) -> Result<VoteResponse<Types>, RpcError> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         match self.send(request, RPCTypes::Vote, limit).await? {
             ResponseKind::Vote(response) => Ok(VoteResponse {
                 vote: response.vote.into(),
@@ -74,8 +74,8 @@ pub struct PeerClient {
     pub(super) requests: PeerRequests,
     pub(super) peer_address: CurrentPeerAddress,
     pub(super) network: Arc<dyn PeerNetwork>,
-    pub(super) state: StateSource,
-    pub(super) announced: Announcements,
+    pub(super) state: OutboundSnapshotSource,
+    pub(super) announced: SentLeaderState,
     pub(super) metrics: Arc<RaftMetrics>,
     /// An idle append connection, kept for reuse after a stream ended cleanly.
     pub(super) append: Option<Pipe>,

@@ -3,7 +3,7 @@
 //! An empty batch costs two frames and two wake-ups. It is delayed only while new entries closely follow each commit,
 //! and never if it commits the follower's own proposal or a membership. The delay can affect reads on the follower.
 
-use crate::raft::{Payload, RaftEntry, RaftLogId, Types};
+use crate::raft::{Payload, RaftEntry, RaftLogId, TypeConfig};
 use almadia_command::MemberId;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
@@ -35,7 +35,11 @@ impl CommitDelay {
     }
 
     /// Returns the send deadline for a batch, or `None` to send it immediately. Call it for each batch in order.
-    pub(super) fn until(&mut self, batch: &AppendEntriesRequest<Types>, now: Instant) -> Option<Instant> {
+    pub(super) fn until(
+        &mut self,
+        batch: &AppendEntriesRequest<TypeConfig>,
+        now: Instant,
+    ) -> Option<Instant> {
         let is_awaited = self.awaited.is_some();
         if let Some(entry) = batch.entries.iter().rfind(|entry| self.awaits(entry)) {
             self.awaited = Some(entry.log_id);

@@ -1,10 +1,10 @@
 //! Builds the errors that openraft expects from its network.
 
 use crate::network::DialError;
-use crate::raft::Types;
+use crate::raft::TypeConfig;
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 
-pub(crate) type RpcError = RPCError<Types>;
+pub(crate) type RpcError = RPCError<TypeConfig>;
 
 /// Returns the error for an unreachable peer, which makes openraft back off before retrying.
 pub(super) fn unreachable_peer(error: &DialError) -> RpcError {

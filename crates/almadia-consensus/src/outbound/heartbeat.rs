@@ -9,7 +9,7 @@
 use super::client::{PeerClient, PeerRequests};
 use super::error::{RpcError, network_error};
 use crate::liveness::HeartbeatResponse;
-use crate::raft::{Types, to_position};
+use crate::raft::{TypeConfig, to_position};
 use crate::wire::control::{RequestKind, ResponseKind, WireHeartbeat, WireHeartbeatResponse};
 use almadia_command::planted::Mutant;
 use almadia_command::{ClusterVersion, MemberId, Term};
@@ -24,9 +24,9 @@ const IN_FLIGHT_MAX: u32 = 64;
 /// Sends one heartbeat, and returns within `interval`.
 pub(super) async fn send(
     client: &PeerClient,
-    batch: AppendEntriesRequest<Types>,
+    batch: AppendEntriesRequest<TypeConfig>,
     interval: Duration,
-) -> Result<StreamAppendResult<Types>, RpcError> {
+) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
     assert!(batch.entries.is_empty(), "a heartbeat carries no entries");
     let (peer, liveness) = (client.requests.target, &client.requests.liveness);
     client

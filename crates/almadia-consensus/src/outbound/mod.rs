@@ -14,17 +14,17 @@ mod snapshot;
 
 pub use client::PeerClient;
 pub use control::{ControlLink, ControlLinks};
-pub use snapshot::{StateSource, send as send_snapshot};
+pub use snapshot::{OutboundSnapshotSource, send as send_snapshot};
 
 use self::address::CurrentPeerAddress;
 use self::append::AppendStream;
 use self::client::PeerRequests;
 use self::error::{RpcError, network_error};
-use crate::leader_lease::Announcements;
+use crate::leader_lease::SentLeaderState;
 use crate::liveness::{LeaderLossCause, Liveness};
 use crate::metrics::RaftMetrics;
 use crate::network::{Lane, PeerAddress, PeerNetwork};
-use crate::raft::{MetricsReceiver, RaftVote, Types, to_position};
+use crate::raft::{MetricsReceiver, RaftVote, TypeConfig, to_position};
 use crate::settings::VOTE_TIMEOUT;
 use crate::state_machine::SnapshotData;
 use crate::wire::control::{RequestKind, ResponseKind, WireTransfer, WireVoteRequest};
@@ -49,26 +49,26 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Creates openraft's network clients. Clients for the same peer share a control link.
-pub struct Outbound {
+pub struct PeerClientFactory {
     own: MemberId,
     network: Arc<dyn PeerNetwork>,
-    state: StateSource,
+    state: OutboundSnapshotSource,
     running: Arc<OnceLock<MetricsReceiver>>,
-    announced: Announcements,
+    announced: SentLeaderState,
     metrics: Arc<RaftMetrics>,
     liveness: Arc<Liveness>,
     links: ControlLinks,
     read_links: ControlLinks,
 }
 
-impl Outbound {
+impl PeerClientFactory {
     /// Creates a client factory that connects through `network`.
     pub fn new(
         own: MemberId,
         network: Arc<dyn PeerNetwork>,
-        state: StateSource,
+        state: OutboundSnapshotSource,
         running: Arc<OnceLock<MetricsReceiver>>,
-        announced: Announcements,
+        announced: SentLeaderState,
         metrics: Arc<RaftMetrics>,
         liveness: Arc<Liveness>,
     ) -> Self {
@@ -123,7 +123,7 @@ impl Outbound {
     }
 }
 
-impl RaftNetworkFactory<Types> for Outbound {
+impl RaftNetworkFactory<TypeConfig> for PeerClientFactory {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: u64, node: &MemberInfo) -> PeerClient {
@@ -135,7 +135,7 @@ impl RaftNetworkFactory<Types> for Outbound {
     }
 }
 
-impl NetBackoff<Types> for PeerClient {
+impl NetBackoff<TypeConfig> for PeerClient {
     fn backoff(&self) -> Option<Backoff> {
         // Start short, because a restarted peer returns quickly, and cap the delay so that recovery stays fast.
         let mut backoff = almadia_pacing::Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
@@ -143,14 +143,14 @@ impl NetBackoff<Types> for PeerClient {
     }
 }
 
-impl NetStreamAppend<Types> for PeerClient {
+impl NetStreamAppend<TypeConfig> for PeerClient {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
     ) -> Pin<Box<dyn Future<Output = Result<AppendStream<'s>, RpcError>> + Send + 's>>
     where
-        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
             if self.heartbeats {
@@ -164,12 +164,12 @@ impl NetStreamAppend<Types> for PeerClient {
     }
 }
 
-impl NetVote<Types> for PeerClient {
+impl NetVote<TypeConfig> for PeerClient {
     async fn vote(
         &mut self,
-        request: VoteRequest<Types>,
+        request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RpcError> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         self.requests
             .liveness
             .rollbacks
@@ -188,9 +188,9 @@ impl NetVote<Types> for PeerClient {
 
     async fn pre_vote(
         &mut self,
-        request: VoteRequest<Types>,
+        request: VoteRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RpcError> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let liveness = &self.requests.liveness;
         liveness
             .rollbacks
@@ -212,7 +212,7 @@ impl NetVote<Types> for PeerClient {
     }
 }
 
-fn to_wire(request: &VoteRequest<Types>) -> WireVoteRequest {
+fn to_wire(request: &VoteRequest<TypeConfig>) -> WireVoteRequest {
     WireVoteRequest {
         vote: (&request.vote).into(),
         last: request.last_log_id.as_ref().into(),
@@ -220,12 +220,12 @@ fn to_wire(request: &VoteRequest<Types>) -> WireVoteRequest {
     }
 }
 
-impl NetTransferLeader<Types> for PeerClient {
+impl NetTransferLeader<TypeConfig> for PeerClient {
     async fn transfer_leader(
         &mut self,
-        request: TransferLeaderRequest<Types>,
+        request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types>, RpcError> {
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let term = Term(request.from_leader().leader_id.term);
         self.announced.record_transfer(term);
         self.requests
@@ -253,16 +253,16 @@ impl NetTransferLeader<Types> for PeerClient {
     }
 }
 
-impl NetSnapshot<Types> for PeerClient {
+impl NetSnapshot<TypeConfig> for PeerClient {
     type SnapshotData = SnapshotData;
 
     async fn full_snapshot(
         &mut self,
         vote: RaftVote,
-        snapshot: openraft::type_config::alias::SnapshotOf<Types, SnapshotData>,
+        snapshot: openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let (peer, liveness) = (self.requests.target, &self.requests.liveness);
         let heartbeat = liveness.contacts.heartbeat(peer, liveness.lease);
         let health = heartbeat.and_then(|response| response.health);

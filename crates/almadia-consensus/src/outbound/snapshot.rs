@@ -6,9 +6,11 @@
 use crate::background::{BackgroundJob, Urgency};
 use crate::network::Pipe;
 use crate::purge_guard::PurgeGuards;
-use crate::raft::{RaftVote, Types};
+use crate::raft::{RaftVote, TypeConfig};
 use crate::storage_thread::{NewestView, StorageHandle};
-use crate::wire::snapshot::{Chunk, FrameKind, Receipt, ReceiptKind, SnapshotFrame, SnapshotHeader, decode};
+use crate::wire::snapshot::{
+    Chunk, FrameKind, SnapshotAck, SnapshotAckKind, SnapshotFrame, SnapshotHeader, decode,
+};
 use almadia_store::disk::SnapshotSource;
 use bytes::Bytes;
 use openraft::errors::{NetworkError, StreamingError};
@@ -39,7 +41,7 @@ const NO_SPACE_TEXT: &str = "No space left";
 
 /// The resources needed to send this member's snapshots.
 #[derive(Clone)]
-pub struct StateSource {
+pub struct OutboundSnapshotSource {
     /// The storage thread, which reads the files.
     pub keeper: StorageHandle,
     /// The view that snapshots are made from.
@@ -47,26 +49,26 @@ pub struct StateSource {
     /// Retains the log entries that follow a snapshot.
     pub purge_guards: PurgeGuards,
     /// Low-space reports from receivers.
-    pub shortage: ReportedShortage,
+    pub shortage: LowSpaceReport,
 }
 
-impl StateSource {
+impl OutboundSnapshotSource {
     /// Creates a source with no purge guards or low-space reports.
     pub fn new(keeper: StorageHandle, newest: NewestView) -> Self {
         Self {
             keeper,
             newest,
             purge_guards: PurgeGuards::default(),
-            shortage: ReportedShortage::default(),
+            shortage: LowSpaceReport::default(),
         }
     }
 }
 
 /// The latest report from a receiver with insufficient disk space for a snapshot. Shared between clones.
 #[derive(Clone, Debug, Default)]
-pub struct ReportedShortage(Arc<Mutex<Option<(u64, Instant)>>>);
+pub struct LowSpaceReport(Arc<Mutex<Option<(u64, Instant)>>>);
 
-impl ReportedShortage {
+impl LowSpaceReport {
     /// The size of the largest snapshot that would fit, if the report is recent.
     pub fn available_bytes(&self) -> Option<u64> {
         let (bytes, until) = (*self.report())?;
@@ -96,8 +98,8 @@ fn failure(reason: impl ToString) -> TransferFailure {
 pub async fn send(
     pipe: Pipe,
     vote: RaftVote,
-    state: &StateSource,
-) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+    state: &OutboundSnapshotSource,
+) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
     let mut sent_bytes = 0;
     let TransferFailure {
         reason,
@@ -121,7 +123,7 @@ pub async fn send(
 
 /// Shrinks the next snapshot by rewriting the segments that regular garbage collection skips (less than half dead).
 /// Does nothing if there was no compaction since the last call. On error, the snapshot is sent at its current size.
-async fn remove_garbage(state: &StateSource) {
+async fn remove_garbage(state: &OutboundSnapshotSource) {
     let compacted = state.newest.load().compacted();
     loop {
         let newest = state.newest.clone();
@@ -142,9 +144,9 @@ async fn remove_garbage(state: &StateSource) {
 async fn transfer(
     mut pipe: Pipe,
     vote: RaftVote,
-    state: &StateSource,
+    state: &OutboundSnapshotSource,
     sent_bytes: &mut u64,
-) -> Result<SnapshotResponse<Types>, TransferFailure> {
+) -> Result<SnapshotResponse<TypeConfig>, TransferFailure> {
     let newest = state.newest.clone();
     let opened = state
         .keeper
@@ -159,7 +161,7 @@ async fn transfer(
     sent.ok_or_else(|| failure("the log after the snapshot was purged during the transfer"))??;
     // This wait holds no file. With a deadline, an installation that takes longer would be repeated forever.
     match receive_receipt(&mut pipe).await?.kind {
-        Some(ReceiptKind::Done(seen)) => Ok(SnapshotResponse::new(seen.into())),
+        Some(SnapshotAckKind::Done(seen)) => Ok(SnapshotResponse::new(seen.into())),
         other => Err(failure(format!(
             "unexpected response to the end of the snapshot: {other:?}"
         ))),
@@ -169,13 +171,13 @@ async fn transfer(
 async fn send_files(
     pipe: &mut Pipe,
     vote: RaftVote,
-    state: &StateSource,
+    state: &OutboundSnapshotSource,
     source: Arc<SnapshotSource>,
     sent_bytes: &mut u64,
 ) -> Result<(), TransferFailure> {
     send_header(pipe, vote, source.header().clone()).await?;
     let receipt = unless_stalled(receive_receipt(pipe)).await??;
-    let Some(ReceiptKind::ResumeAt(from)) = receipt.kind else {
+    let Some(SnapshotAckKind::ResumeAt(from)) = receipt.kind else {
         return Err(failure("unexpected response to the snapshot header"));
     };
     for (file, listed) in source.files().iter().enumerate() {
@@ -214,7 +216,7 @@ async fn send_header(pipe: &mut Pipe, vote: RaftVote, mut manifest: Bytes) -> Re
 
 async fn send_file(
     pipe: &mut Pipe,
-    state: &StateSource,
+    state: &OutboundSnapshotSource,
     source: &Arc<SnapshotSource>,
     (file, mut offset): (usize, u64),
     sent_bytes: &mut u64,
@@ -254,15 +256,15 @@ async fn send_frame(pipe: &mut Pipe, kind: FrameKind) -> Result<(), TransferFail
     Err(reason.unwrap_or_else(|| failure("the receiver closed the connection")))
 }
 
-async fn receive_receipt(pipe: &mut Pipe) -> Result<Receipt, TransferFailure> {
+async fn receive_receipt(pipe: &mut Pipe) -> Result<SnapshotAck, TransferFailure> {
     let frame = pipe
         .receive
         .recv()
         .await
         .ok_or_else(|| failure("the receiver closed the connection"))?;
-    let receipt = decode::<Receipt>(frame).map_err(failure)?;
+    let receipt = decode::<SnapshotAck>(frame).map_err(failure)?;
     match receipt.kind {
-        Some(ReceiptKind::Failed(reason)) => Err(TransferFailure {
+        Some(SnapshotAckKind::Failed(reason)) => Err(TransferFailure {
             reason,
             available_bytes: receipt.available_bytes,
         }),

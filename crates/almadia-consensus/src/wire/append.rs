@@ -7,7 +7,9 @@
 
 use super::BadFrame;
 use crate::entry::{from_entry, to_entry};
-use crate::raft::{RaftEntry, RaftLogId, RaftVote, Types, from_position, from_vote, to_position, to_vote};
+use crate::raft::{
+    RaftEntry, RaftLogId, RaftVote, TypeConfig, from_position, from_vote, to_position, to_vote,
+};
 use almadia_command::{LogIndex, MemberId, Term};
 use almadia_wal::EntryKind;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -17,7 +19,7 @@ const HEADER_BYTES: usize = 17 + 16 + 16 + 4;
 const ENTRY_HEADER_BYTES: usize = 8 + 1 + 4 + 4;
 
 /// Encodes a batch.
-pub fn encode_batch(batch: &AppendEntriesRequest<Types>) -> Bytes {
+pub fn encode_batch(batch: &AppendEntriesRequest<TypeConfig>) -> Bytes {
     let entries: Vec<almadia_wal::Entry> = batch.entries.iter().map(to_entry).collect();
     let data_bytes: usize = entries
         .iter()
@@ -42,7 +44,7 @@ pub fn encode_batch(batch: &AppendEntriesRequest<Types>) -> Bytes {
 ///
 /// # Errors
 /// [`BadFrame`] if the frame is truncated or too long, or an entry fails its checksum.
-pub fn decode_batch(mut frame: Bytes) -> Result<AppendEntriesRequest<Types>, BadFrame> {
+pub fn decode_batch(mut frame: Bytes) -> Result<AppendEntriesRequest<TypeConfig>, BadFrame> {
     need(&frame, HEADER_BYTES)?;
     let vote = get_vote(&mut frame);
     let prev_log_id = get_position(&mut frame);
@@ -96,7 +98,7 @@ const CONFLICT: u8 = 2;
 const HIGHER_VOTE: u8 = 3;
 
 /// Encodes the result of a batch.
-pub fn encode_response(response: &StreamAppendResult<Types>) -> Bytes {
+pub fn encode_response(response: &StreamAppendResult<TypeConfig>) -> Bytes {
     let mut frame = BytesMut::with_capacity(18);
     match response {
         Ok(persisted) => {
@@ -119,7 +121,7 @@ pub fn encode_response(response: &StreamAppendResult<Types>) -> Bytes {
 ///
 /// # Errors
 /// [`BadFrame`] when the bytes are not a response.
-pub fn decode_response(mut frame: Bytes) -> Result<StreamAppendResult<Types>, BadFrame> {
+pub fn decode_response(mut frame: Bytes) -> Result<StreamAppendResult<TypeConfig>, BadFrame> {
     need(&frame, 1)?;
     match frame.get_u8() {
         PERSISTED => {
@@ -191,7 +193,7 @@ mod tests {
     use openraft::EntryPayload;
     use proptest::prelude::*;
 
-    fn sample() -> AppendEntriesRequest<Types> {
+    fn sample() -> AppendEntriesRequest<TypeConfig> {
         let vote = from_vote(&almadia_wal::Vote {
             term: Term(3),
             member: MemberId(9),

@@ -7,7 +7,9 @@ use super::control::{
     ControlRequest, ControlResponse, RequestKind, ResponseKind, WireHeartbeat, WireHeartbeatResponse,
     WireTransfer, WireVoteRequest, WireVoteResponse,
 };
-use super::snapshot::{Chunk, FileOffset, FrameKind, Receipt, ReceiptKind, SnapshotFrame, SnapshotHeader};
+use super::snapshot::{
+    Chunk, FileOffset, FrameKind, SnapshotAck, SnapshotAckKind, SnapshotFrame, SnapshotHeader,
+};
 use super::{BadFrame, WirePosition, WireVote, control, snapshot};
 use crate::membership;
 use crate::raft::{Payload, RaftEntry, RaftMembership, from_position, from_vote};
@@ -212,11 +214,11 @@ fn parts() -> Vec<Bytes> {
 fn receipts() -> Vec<Bytes> {
     let from = FileOffset { file: 1, offset: 300 };
     let kind = [
-        ReceiptKind::ResumeAt(from),
-        ReceiptKind::Done(VOTE),
-        ReceiptKind::Failed("no room".to_owned()),
+        SnapshotAckKind::ResumeAt(from),
+        SnapshotAckKind::Done(VOTE),
+        SnapshotAckKind::Failed("no room".to_owned()),
     ];
-    kind.map(|kind| control::encode(&Receipt::from(kind))).into()
+    kind.map(|kind| control::encode(&SnapshotAck::from(kind))).into()
 }
 
 /// Returns whether a frame decodes as `M`, and asserts that it then round-trips.
@@ -241,7 +243,7 @@ fn control_and_snapshot_decoders_handle_mutated_frames() {
             0 => is_message::<ControlRequest>(control::decode, frame),
             1 => is_message::<ControlResponse>(control::decode, frame),
             2 => is_message::<SnapshotFrame>(snapshot::decode, frame),
-            3 => is_message::<Receipt>(snapshot::decode, frame),
+            3 => is_message::<SnapshotAck>(snapshot::decode, frame),
             _ => false,
         }
     });

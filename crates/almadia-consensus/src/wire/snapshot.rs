@@ -53,20 +53,20 @@ pub struct Chunk {
 
 /// The receiver's response to the header (where to resume) or to the end marker (the result).
 #[derive(Clone, PartialEq, Message)]
-pub struct Receipt {
-    #[prost(oneof = "ReceiptKind", tags = "1, 2, 3")]
-    pub kind: Option<ReceiptKind>,
-    /// With [`ReceiptKind::ResumeAt`], the number of bytes already received for each file. Earlier releases neither
+pub struct SnapshotAck {
+    #[prost(oneof = "SnapshotAckKind", tags = "1, 2, 3")]
+    pub kind: Option<SnapshotAckKind>,
+    /// With [`SnapshotAckKind::ResumeAt`], the number of bytes already received for each file. Earlier releases neither
     /// send nor read this field, and a receiver ignores duplicate bytes.
     #[prost(uint64, repeated, tag = "4")]
     pub received: Vec<u64>,
-    /// With [`ReceiptKind::Failed`], the space available for a snapshot if the receiver lacks disk space.
+    /// With [`SnapshotAckKind::Failed`], the space available for a snapshot if the receiver lacks disk space.
     #[prost(uint64, optional, tag = "5")]
     pub available_bytes: Option<u64>,
 }
 
-impl From<ReceiptKind> for Receipt {
-    fn from(kind: ReceiptKind) -> Self {
+impl From<SnapshotAckKind> for SnapshotAck {
+    fn from(kind: SnapshotAckKind) -> Self {
         Self {
             kind: Some(kind),
             ..Self::default()
@@ -76,7 +76,7 @@ impl From<ReceiptKind> for Receipt {
 
 /// The receiver's responses.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum ReceiptKind {
+pub enum SnapshotAckKind {
     /// Resume with this file at this offset: the receiver has all bytes before it.
     #[prost(message, tag = "1")]
     ResumeAt(FileOffset),
@@ -130,7 +130,7 @@ mod tests {
         #[test]
         fn decode_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
             let _ = decode::<SnapshotFrame>(bytes.clone().into());
-            let _ = decode::<Receipt>(bytes.into());
+            let _ = decode::<SnapshotAck>(bytes.into());
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Sets up the WAL directory of a new, restored or imported member, using absolute paths.
 
-use super::pairing::Pairing;
+use super::pairing::WalPairing;
 use super::{OWNER, absolute, lock, lost_pairing, replace_owner, unusable};
-use crate::listing::{DATA_NAMES, Listing, names_in};
-use crate::steps::{self, Step};
+use crate::listing::{DATA_NAMES, DataDirListing, names_in};
+use crate::steps::{self, FileOperation};
 use crate::{MEMBER, NEXT_WAL, PREVIOUS_WAL, SET_ASIDE, WAL, new_id};
 use almadia_disk::{DiskError, RealDisk};
 use std::path::{Path, PathBuf};
@@ -25,9 +25,9 @@ pub(super) fn should_move(data_dir: &Path, path: &Path) -> Result<bool, DiskErro
         );
         return Ok(false);
     }
-    let listing = Listing::read(data_dir)?;
+    let listing = DataDirListing::read(data_dir)?;
     let has_wal = !names_in(&data_dir.join(WAL))?.is_empty();
-    let is_paired_path = Pairing::read(&path.join(OWNER))?.is_some_and(|owner| owner.is_for(data_dir));
+    let is_paired_path = WalPairing::read(&path.join(OWNER))?.is_some_and(|owner| owner.is_for(data_dir));
     if listing.has_identity() && !data_dir.join(WAL).exists() && is_paired_path {
         return Err(lost_pairing(data_dir, "missing"));
     }
@@ -42,22 +42,22 @@ pub(super) fn should_move(data_dir: &Path, path: &Path) -> Result<bool, DiskErro
 }
 
 /// Pairs the directories, and moves the first WAL files of a restored member.
-pub(super) fn move_wal(data_dir: &Path, path: PathBuf) -> Result<(RealDisk, Pairing), DiskError> {
-    let pairing = match Pairing::read(&data_dir.join(NEXT_WAL))? {
+pub(super) fn move_wal(data_dir: &Path, path: PathBuf) -> Result<(RealDisk, WalPairing), DiskError> {
+    let pairing = match WalPairing::read(&data_dir.join(NEXT_WAL))? {
         Some(interrupted) => interrupted.located(data_dir, path),
-        None => Pairing::new(new_id()?, new_id()?, data_dir, path),
+        None => WalPairing::new(new_id()?, new_id()?, data_dir, path),
     };
     refuse_used(data_dir, &pairing)?;
     let disk = lock(&pairing.path)?;
     refuse_used(data_dir, &pairing)?;
-    if let Some(previous) = Pairing::read(&pairing.file(OWNER))?.filter(|owner| owner.id != pairing.id) {
+    if let Some(previous) = WalPairing::read(&pairing.file(OWNER))?.filter(|owner| owner.id != pairing.id) {
         steps::run(&pairing.path, &set_aside(&pairing.path, &previous.id))?;
     }
     steps::run(data_dir, &move_steps(data_dir, &pairing)?)?;
     Ok((disk, pairing))
 }
 
-fn refuse_used(data_dir: &Path, pairing: &Pairing) -> Result<(), DiskError> {
+fn refuse_used(data_dir: &Path, pairing: &WalPairing) -> Result<(), DiskError> {
     let path = &pairing.path;
     if path.exists() && !path.is_dir() {
         return Err(unusable(path, "it is a file. Set --wal-dir to a directory"));
@@ -74,7 +74,7 @@ fn refuse_used(data_dir: &Path, pairing: &Pairing) -> Result<(), DiskError> {
             format!("its subdirectory {WAL}/ would contain the data directory. Choose another --wal-dir"),
         ));
     }
-    let owner = Pairing::read(&path.join(OWNER))?;
+    let owner = WalPairing::read(&path.join(OWNER))?;
     if owner.is_none() && path.join(WAL).join("lost+found").is_dir() {
         let volume = path.join(WAL);
         let cause = format!(
@@ -89,7 +89,7 @@ fn refuse_used(data_dir: &Path, pairing: &Pairing) -> Result<(), DiskError> {
     };
     // etcd's files stay beside the WAL of the member that has imported its data.
     let has_other_files = owner.is_none() && names_in(path)?.iter().any(|name| name.ends_with(".wal"));
-    if is_foreign || (has_other_files && !Listing::read(data_dir)?.is_unstarted()) {
+    if is_foreign || (has_other_files && !DataDirListing::read(data_dir)?.is_unstarted()) {
         let cause = format!(
             "it contains a WAL that does not belong to the data directory {}. Check --data-dir and --wal-dir. To start \
              without that WAL, move the content of the WAL directory away",
@@ -101,10 +101,10 @@ fn refuse_used(data_dir: &Path, pairing: &Pairing) -> Result<(), DiskError> {
 }
 
 /// Whether a restore, an import or a rejoin has moved the data of this pairing to `set-aside`.
-fn is_set_aside(data_dir: &Path, owner: &Pairing) -> Result<bool, DiskError> {
+fn is_set_aside(data_dir: &Path, owner: &WalPairing) -> Result<bool, DiskError> {
     for name in names_in(&data_dir.join(SET_ASIDE))? {
         let file = data_dir.join(SET_ASIDE).join(name).join(WAL);
-        if Pairing::read(&file)?.is_some_and(|found| found.shares_token_with(owner)) {
+        if WalPairing::read(&file)?.is_some_and(|found| found.shares_token_with(owner)) {
             return Ok(true);
         }
     }
@@ -112,12 +112,12 @@ fn is_set_aside(data_dir: &Path, owner: &Pairing) -> Result<bool, DiskError> {
 }
 
 /// Moves the WAL of replaced data to `set-aside`. The `OWNER` file is moved last, so that an interrupted move resumes.
-pub(super) fn set_aside(path: &Path, id: &str) -> Vec<Step> {
+pub(super) fn set_aside(path: &Path, id: &str) -> Vec<FileOperation> {
     let kept = Path::new(SET_ASIDE).join(id);
     warn!(to = %path.join(&kept).display(), "moving the WAL of the replaced data aside; delete it with that data");
     let mut steps = vec![
-        Step::CreateDirectory(SET_ASIDE.into()),
-        Step::CreateDirectory(kept.clone()),
+        FileOperation::CreateDirectory(SET_ASIDE.into()),
+        FileOperation::CreateDirectory(kept.clone()),
     ];
     let names = [WAL, OWNER].into_iter().filter(|name| path.join(name).exists());
     steps.extend(names.map(|name| steps::rename(name, kept.join(name))));
@@ -125,30 +125,30 @@ pub(super) fn set_aside(path: &Path, id: &str) -> Vec<Step> {
 }
 
 /// The rename to [`PREVIOUS_WAL`] is the commit point. Recovery repeats the move before it, or runs [`finish_move`].
-pub(super) fn move_steps(data_dir: &Path, pairing: &Pairing) -> Result<Vec<Step>, DiskError> {
-    let mut steps = vec![Step::CreateDirectory(WAL.into())];
+pub(super) fn move_steps(data_dir: &Path, pairing: &WalPairing) -> Result<Vec<FileOperation>, DiskError> {
+    let mut steps = vec![FileOperation::CreateDirectory(WAL.into())];
     // A repeated attempt must not truncate the file by which it recognizes its own WAL directory.
-    if Pairing::read(&data_dir.join(NEXT_WAL))?.is_none() {
-        steps.push(Step::Write(NEXT_WAL.into(), pairing.to_string()));
+    if WalPairing::read(&data_dir.join(NEXT_WAL))?.is_none() {
+        steps.push(FileOperation::Write(NEXT_WAL.into(), pairing.to_string()));
     }
     steps.extend(replace_owner(pairing));
     steps.extend([
-        Step::Remove(pairing.file(WAL)),
-        Step::CreateDirectory(pairing.file(WAL)),
+        FileOperation::Remove(pairing.file(WAL)),
+        FileOperation::CreateDirectory(pairing.file(WAL)),
     ]);
     let files = names_in(&data_dir.join(WAL))?
         .into_iter()
         .map(|name| format!("{WAL}/{name}"));
-    steps.extend(files.map(|name| Step::Copy((&name).into(), pairing.file(&name))));
+    steps.extend(files.map(|name| FileOperation::Copy((&name).into(), pairing.file(&name))));
     steps.extend([
         steps::rename(WAL, PREVIOUS_WAL),
         steps::rename(NEXT_WAL, WAL),
-        Step::Remove(PREVIOUS_WAL.into()),
+        FileOperation::Remove(PREVIOUS_WAL.into()),
     ]);
     Ok(steps)
 }
 
-pub(super) fn finish_move(data_dir: &Path) -> Vec<Step> {
+pub(super) fn finish_move(data_dir: &Path) -> Vec<FileOperation> {
     let mut steps = Vec::new();
     if data_dir.join(PREVIOUS_WAL).exists()
         && data_dir.join(NEXT_WAL).is_file()
@@ -158,7 +158,7 @@ pub(super) fn finish_move(data_dir: &Path) -> Vec<Step> {
     }
     // Without the pairing, a directory of this name is the operator's.
     if !steps.is_empty() || data_dir.join(WAL).is_file() {
-        steps.push(Step::Remove(PREVIOUS_WAL.into()));
+        steps.push(FileOperation::Remove(PREVIOUS_WAL.into()));
     }
     steps
 }

@@ -16,7 +16,7 @@ const PATH_LABEL: &str = "wal-dir: ";
 
 /// The contents of the pairing file, which is stored in both directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Pairing {
+pub(super) struct WalPairing {
     /// A random ID, generated once per pair of directories.
     pub(super) id: String,
     /// The valid tokens, never empty. The data directory has two during a renewal.
@@ -27,7 +27,7 @@ pub(super) struct Pairing {
     pub(super) path: PathBuf,
 }
 
-impl Pairing {
+impl WalPairing {
     pub(super) fn new(id: String, token: String, data_dir: &Path, path: PathBuf) -> Self {
         Self {
             id,
@@ -95,7 +95,7 @@ impl Pairing {
     }
 }
 
-impl fmt::Display for Pairing {
+impl fmt::Display for WalPairing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,

@@ -123,7 +123,7 @@ fn lost_pairing_is_repaired_from_the_wal_directory() {
 fn replaced_data_keeps_its_wal() {
     for done in 0.. {
         let (data, wal) = paired("old");
-        let id = Pairing::read(&wal.path().join(OWNER)).unwrap().unwrap().id;
+        let id = WalPairing::read(&wal.path().join(OWNER)).unwrap().unwrap().id;
         fs::remove_file(data.path().join(MEMBER)).unwrap();
         restore(data.path(), writing("restored")).unwrap();
         let steps = set_aside(wal.path(), &id);
@@ -207,7 +207,7 @@ fn interrupted_move_keeps_the_restored_wal() {
     for done in 0.. {
         let (data, wal) = (empty(), empty());
         restore(data.path(), writing("restored")).unwrap();
-        let pairing = Pairing::new("1f".into(), "token".into(), data.path(), wal.path().into());
+        let pairing = WalPairing::new("1f".into(), "token".into(), data.path(), wal.path().into());
         let steps = move_steps(data.path(), &pairing).unwrap();
         let Some(steps) = steps.get(..done) else { break };
         steps::run(data.path(), steps).unwrap();
@@ -220,7 +220,7 @@ fn interrupted_move_keeps_the_restored_wal() {
 fn interrupted_renewal_leaves_a_valid_pair() {
     for done in 0.. {
         let (data, wal) = paired("a");
-        let current = Pairing::read(&wal.path().join(OWNER)).unwrap().unwrap();
+        let current = WalPairing::read(&wal.path().join(OWNER)).unwrap().unwrap();
         let steps = renewal(&current, &current.with_tokens(vec!["next".into()]));
         let Some(steps) = steps.get(..done) else { break };
         steps::run(data.path(), steps).unwrap();
@@ -233,8 +233,8 @@ fn pairing_format_is_stable_and_rejects_truncation() {
     let text = "This file pairs a data directory of Almadia with its WAL directory.\n\
                 Copy, move or remove the two directories together.\n\
                 pair-id: 1f\ntokens: 2a 3b\ndata-dir: /data\nwal-dir: /fast disk/wal\nformat: 1\n";
-    let pairing = Pairing::parse(text).unwrap();
+    let pairing = WalPairing::parse(text).unwrap();
     assert_eq!(pairing.to_string(), text);
-    assert_eq!(Pairing::parse(&text.replace('\n', "\r\n")), Some(pairing));
-    assert!((0..text.len() - 1).all(|len| Pairing::parse(&text[..len]).is_none()));
+    assert_eq!(WalPairing::parse(&text.replace('\n', "\r\n")), Some(pairing));
+    assert!((0..text.len() - 1).all(|len| WalPairing::parse(&text[..len]).is_none()));
 }

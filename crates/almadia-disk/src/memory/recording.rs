@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Loss, MemDisk};
+use super::{MemDisk, PowerLossMode};
 use crate::{Disk, DiskFile};
 
 /// Identifies a file regardless of its names. Assigned by the disk and never reused.
 pub(super) type FileId = u64;
 
 #[derive(Clone, Debug)]
-pub(super) enum Step {
+pub(super) enum RecordedCall {
     Create(String, FileId),
     CreateDir(String),
     Rename(String, String),
@@ -24,9 +24,9 @@ pub(super) enum Step {
     Sync(FileId),
 }
 
-impl Step {
+impl RecordedCall {
     fn is_sync(&self) -> bool {
-        matches!(self, Step::Sync(_) | Step::SyncDir(_))
+        matches!(self, RecordedCall::Sync(_) | RecordedCall::SyncDir(_))
     }
 }
 
@@ -34,7 +34,7 @@ impl Step {
 #[derive(Clone, Debug)]
 pub struct Recording {
     pub(super) base: MemDisk,
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<RecordedCall>,
 }
 
 impl Recording {
@@ -54,11 +54,11 @@ impl Recording {
         for _ in 0..n {
             replay.to_next_sync();
         }
-        replay.image(Loss::DropUnsynced)
+        replay.image(PowerLossMode::DropUnsynced)
     }
 
     /// The disk after a power loss right after the first `n` calls.
-    pub fn image_at_step(&self, n: usize, loss: Loss) -> MemDisk {
+    pub fn image_at_step(&self, n: usize, loss: PowerLossMode) -> MemDisk {
         let mut replay = self.replay();
         while replay.done < n && replay.step() {}
         replay.image(loss)
@@ -95,17 +95,17 @@ impl Replay<'_> {
         self.done += 1;
         let file = |id: &FileId| self.files.get(id).expect("a file is created before it is used");
         match step {
-            Step::Create(name, id) => self.disk.create(name).map(|file| {
+            RecordedCall::Create(name, id) => self.disk.create(name).map(|file| {
                 self.files.insert(*id, file);
             }),
-            Step::CreateDir(name) => self.disk.create_dir(name),
-            Step::Rename(from, to) => self.disk.rename(from, to),
-            Step::Link(from, to) => self.disk.link(from, to),
-            Step::Remove(name) => self.disk.remove(name),
-            Step::SyncDir(name) => self.disk.sync_dir(name),
-            Step::Write(id, offset, bytes) => file(id).write_at(*offset, bytes),
-            Step::SetLen(id, len) => file(id).set_len(*len),
-            Step::Sync(id) => file(id).sync_all(),
+            RecordedCall::CreateDir(name) => self.disk.create_dir(name),
+            RecordedCall::Rename(from, to) => self.disk.rename(from, to),
+            RecordedCall::Link(from, to) => self.disk.link(from, to),
+            RecordedCall::Remove(name) => self.disk.remove(name),
+            RecordedCall::SyncDir(name) => self.disk.sync_dir(name),
+            RecordedCall::Write(id, offset, bytes) => file(id).write_at(*offset, bytes),
+            RecordedCall::SetLen(id, len) => file(id).set_len(*len),
+            RecordedCall::Sync(id) => file(id).sync_all(),
         }
         .expect("what succeeded when it was recorded succeeds again");
         true
@@ -113,7 +113,10 @@ impl Replay<'_> {
 
     /// Whether the next call is a sync.
     pub fn next_is_sync(&self) -> bool {
-        self.recording.steps.get(self.done).is_some_and(Step::is_sync)
+        self.recording
+            .steps
+            .get(self.done)
+            .is_some_and(RecordedCall::is_sync)
     }
 
     /// Continues until right after the next sync; false when there is none.
@@ -130,7 +133,7 @@ impl Replay<'_> {
     }
 
     /// Returns the disk image that a power loss at this point would leave.
-    pub fn image(&self, loss: Loss) -> MemDisk {
+    pub fn image(&self, loss: PowerLossMode) -> MemDisk {
         self.disk.after_power_loss(loss)
     }
 }

@@ -62,22 +62,25 @@ fn power_loss_drops_unsynced_data() {
     let file = put(&disk, "a/1", b"old");
     file.sync_data().unwrap();
     assert_eq!(
-        disk.after_power_loss(Loss::DropUnsynced).list("a").unwrap().len(),
+        disk.after_power_loss(PowerLossMode::DropUnsynced)
+            .list("a")
+            .unwrap()
+            .len(),
         0,
         "no name yet"
     );
     disk.sync_dir("a").unwrap();
     file.write_at(0, b"new and longer").unwrap();
     disk.rename("a/1", "a/2").unwrap();
-    let dropped = disk.after_power_loss(Loss::DropUnsynced);
+    let dropped = disk.after_power_loss(PowerLossMode::DropUnsynced);
     assert_eq!(dropped.contents("a/1").unwrap(), b"old");
     assert_eq!(dropped.contents("a/2"), None);
-    let kept = disk.after_power_loss(Loss::KeepAll);
+    let kept = disk.after_power_loss(PowerLossMode::KeepAll);
     assert_eq!(
         (kept.contents("a/1"), kept.contents("a/2").unwrap().as_slice()),
         (None, b"new and longer".as_slice())
     );
-    disk.power_loss(Loss::DropUnsynced);
+    disk.power_loss(PowerLossMode::DropUnsynced);
     assert!(
         file.write_at(0, b"x").is_err(),
         "opened by a process that is gone"
@@ -92,10 +95,14 @@ fn power_loss_drops_unsynced_directory_and_its_files() {
     put(&disk, "a/b/1", b"x").sync_all().unwrap();
     disk.sync_dir("a/b").unwrap();
     disk.sync_dir("a").unwrap();
-    assert_eq!(disk.after_power_loss(Loss::DropUnsynced).contents("a/b/1"), None);
+    assert_eq!(
+        disk.after_power_loss(PowerLossMode::DropUnsynced)
+            .contents("a/b/1"),
+        None
+    );
     disk.sync_dir("").unwrap();
     assert!(
-        disk.after_power_loss(Loss::DropUnsynced)
+        disk.after_power_loss(PowerLossMode::DropUnsynced)
             .contents("a/b/1")
             .is_some()
     );
@@ -112,7 +119,7 @@ fn seeded_loss_drops_sectors_and_names_independently() {
     let mut torn = 0;
     let mut names = std::collections::BTreeSet::new();
     for seed in 0..64 {
-        let image = disk.after_power_loss(Loss::Seeded(seed));
+        let image = disk.after_power_loss(PowerLossMode::Seeded(seed));
         let bytes = image.contents("1").unwrap();
         for (sector, old) in bytes.chunks(512).zip(disk.contents("1").unwrap().chunks(512)) {
             assert!(
@@ -122,7 +129,7 @@ fn seeded_loss_drops_sectors_and_names_independently() {
         }
         torn += usize::from(bytes.contains(&1) && bytes[200..].contains(&2));
         names.insert(image.contents("2").is_some());
-        let again = disk.after_power_loss(Loss::Seeded(seed));
+        let again = disk.after_power_loss(PowerLossMode::Seeded(seed));
         assert_eq!(
             again.contents("1"),
             image.contents("1"),
@@ -141,7 +148,12 @@ fn failed_sync_marks_dirty_pages_clean() {
     assert!(file.sync_data().is_err());
     file.sync_data().unwrap();
     assert_eq!(disk.contents("1").unwrap(), b"x");
-    assert_eq!(disk.after_power_loss(Loss::KeepAll).contents("1").unwrap(), b"\0");
+    assert_eq!(
+        disk.after_power_loss(PowerLossMode::KeepAll)
+            .contents("1")
+            .unwrap(),
+        b"\0"
+    );
 }
 
 #[test]
@@ -210,20 +222,20 @@ fn recording_reproduces_state_at_every_sync() {
     let disk = MemDisk::new();
     let before = put(&disk, "0", b"before");
     disk.start_recording();
-    let mut expected = vec![disk.after_power_loss(Loss::DropUnsynced)];
+    let mut expected = vec![disk.after_power_loss(PowerLossMode::DropUnsynced)];
     let file = put(&disk, "1", b"abc");
     before.write_at(0, b"B").unwrap();
     before.sync_data().unwrap();
-    expected.push(disk.after_power_loss(Loss::DropUnsynced));
+    expected.push(disk.after_power_loss(PowerLossMode::DropUnsynced));
     disk.sync_dir("").unwrap();
-    expected.push(disk.after_power_loss(Loss::DropUnsynced));
+    expected.push(disk.after_power_loss(PowerLossMode::DropUnsynced));
     file.set_len(2).unwrap();
     disk.rename("1", "2").unwrap();
     file.sync_all().unwrap();
-    expected.push(disk.after_power_loss(Loss::DropUnsynced));
+    expected.push(disk.after_power_loss(PowerLossMode::DropUnsynced));
     disk.remove("0").unwrap();
     disk.sync_dir("").unwrap();
-    expected.push(disk.after_power_loss(Loss::DropUnsynced));
+    expected.push(disk.after_power_loss(PowerLossMode::DropUnsynced));
     let recording = disk.recording().unwrap();
     assert_eq!(recording.syncs(), 4);
     for (n, expected) in expected.iter().enumerate() {
@@ -236,7 +248,7 @@ fn recording_reproduces_state_at_every_sync() {
             );
         }
     }
-    let end = recording.image_at_step(recording.steps(), Loss::KeepAll);
+    let end = recording.image_at_step(recording.steps(), PowerLossMode::KeepAll);
     assert_eq!(end.contents("2").unwrap(), b"ab");
 }
 
@@ -247,7 +259,7 @@ fn bit_flip_affects_cached_and_synced_data() {
     disk.sync_dir("").unwrap();
     disk.flip_bit("1", 3, 7);
     disk.flip_bit("1", 10, 0);
-    disk.power_loss(Loss::DropUnsynced);
+    disk.power_loss(PowerLossMode::DropUnsynced);
     assert_eq!(disk.contents("1").unwrap(), [0, 0, 0, 0x80, 0, 0, 0, 0, 0, 0]);
 }
 
@@ -263,7 +275,7 @@ fn die_after_fails_all_later_calls() {
     assert!(file.write_at(6, b"three").is_err());
     assert!(file.sync_data().is_err());
     assert_eq!(disk.contents("a").unwrap(), b"onetwo");
-    disk.power_loss(Loss::KeepAll);
+    disk.power_loss(PowerLossMode::KeepAll);
     assert!(!disk.is_dead(), "the next process finds a disk that works");
 }
 

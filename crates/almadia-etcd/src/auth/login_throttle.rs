@@ -34,7 +34,7 @@ pub(crate) struct LoginThrottle {
     /// Maximum failures per minute for one user from one address; 0 disables the limit.
     failures_max: u32,
     refused: Counter,
-    recent: Mutex<BTreeMap<Key, Failures>>,
+    recent: Mutex<BTreeMap<ThrottleKey, FailureCounter>>,
     fingerprint_key: OnceLock<hmac::Key>,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct LoginAttempt<'a> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Key {
+enum ThrottleKey {
     Pair(String, Option<IpAddr>),
     Address(IpAddr),
     User(String),
@@ -56,7 +56,7 @@ enum Key {
 
 /// A failure count that decays over time.
 #[derive(Debug)]
-struct Failures {
+struct FailureCounter {
     allowed: TokenBucket,
     since: Instant,
 }
@@ -124,7 +124,7 @@ impl LoginThrottle {
                 return Err(ApiError::TooManyLogins);
             }
         }
-        if let Some(repeated) = recent.get_mut(&Key::Repeated(attempt.fingerprint)) {
+        if let Some(repeated) = recent.get_mut(&ThrottleKey::Repeated(attempt.fingerprint)) {
             repeated.add(self.failures_max, now);
             return Err(ApiError::AuthenticationFailed);
         }
@@ -138,14 +138,14 @@ impl LoginThrottle {
         }
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         // The same login was checked concurrently.
-        if recent.contains_key(&Key::Repeated(attempt.fingerprint)) {
+        if recent.contains_key(&ThrottleKey::Repeated(attempt.fingerprint)) {
             return;
         }
         for (key, max) in self.keys(attempt) {
             if recent.len() >= REMEMBERED_MAX && !recent.contains_key(&key) {
                 forget(&mut recent, now);
             }
-            let failures = recent.entry(key).or_insert(Failures {
+            let failures = recent.entry(key).or_insert(FailureCounter {
                 allowed: TokenBucket::full(WINDOW, now.into()),
                 since: now,
             });
@@ -153,22 +153,23 @@ impl LoginThrottle {
         }
     }
 
-    fn keys(&self, attempt: &LoginAttempt<'_>) -> impl Iterator<Item = (Key, u32)> {
+    fn keys(&self, attempt: &LoginAttempt<'_>) -> impl Iterator<Item = (ThrottleKey, u32)> {
         // Long made-up names must not fill the memory.
         let user: String = attempt.user.chars().take(128).collect();
         let (address, max) = (attempt.address, self.failures_max);
-        let by_address = address.map(|address| (Key::Address(address), max.saturating_mul(PER_ADDRESS)));
+        let by_address =
+            address.map(|address| (ThrottleKey::Address(address), max.saturating_mul(PER_ADDRESS)));
         [
-            (Key::Pair(user.clone(), address), max),
-            (Key::Repeated(attempt.fingerprint), max),
-            (Key::User(user), max.saturating_mul(PER_USER)),
+            (ThrottleKey::Pair(user.clone(), address), max),
+            (ThrottleKey::Repeated(attempt.fingerprint), max),
+            (ThrottleKey::User(user), max.saturating_mul(PER_USER)),
         ]
         .into_iter()
         .chain(by_address)
     }
 }
 
-impl Failures {
+impl FailureCounter {
     fn add(&mut self, max: u32, now: Instant) {
         // Failures that were checked concurrently lock a user out for no longer than sequential ones.
         self.allowed.take_up_to(WINDOW / max, now.into());
@@ -177,8 +178,8 @@ impl Failures {
 }
 
 /// Evicts failures older than a minute, or else the oldest quarter.
-fn forget(recent: &mut BTreeMap<Key, Failures>, now: Instant) {
-    let age = |failures: &Failures| now.saturating_duration_since(failures.since);
+fn forget(recent: &mut BTreeMap<ThrottleKey, FailureCounter>, now: Instant) {
+    let age = |failures: &FailureCounter| now.saturating_duration_since(failures.since);
     recent.retain(|_, failures| age(failures) < WINDOW);
     if recent.len() < REMEMBERED_MAX {
         return;

@@ -11,12 +11,12 @@ mod token;
 pub use root::RootPassword;
 pub use token::{Jwt, JwtError, TokenKind};
 
-use crate::metrics::Bounds;
+use crate::metrics::LimitMetrics;
 use almadia_command::AuthEnable;
 use login_throttle::LoginThrottle;
-use password::Passwords;
+use password::PasswordHasher;
 use std::time::Duration;
-pub(crate) use token::{SECRET_USER, Tokens, now_ms};
+pub(crate) use token::{SECRET_USER, TokenProvider, now_ms};
 use tonic::Status;
 
 /// Length of the token signing secret, equal to the length of the MAC.
@@ -47,17 +47,17 @@ impl Default for AuthConfig {
 
 /// Login state that all connections share.
 #[derive(Debug)]
-pub(crate) struct Access {
-    pub(crate) tokens: Tokens,
-    pub(crate) passwords: Passwords,
+pub(crate) struct LoginState {
+    pub(crate) tokens: TokenProvider,
+    pub(crate) passwords: PasswordHasher,
     pub(crate) login_throttle: LoginThrottle,
 }
 
-impl Access {
-    pub(crate) fn new(config: &AuthConfig, wait_max: Duration, metrics: &Bounds) -> Self {
+impl LoginState {
+    pub(crate) fn new(config: &AuthConfig, wait_max: Duration, metrics: &LimitMetrics) -> Self {
         Self {
-            tokens: Tokens::new(config.tokens.clone()),
-            passwords: Passwords::new(config.bcrypt_cost, wait_max, metrics.clone()),
+            tokens: TokenProvider::new(config.tokens.clone()),
+            passwords: PasswordHasher::new(config.bcrypt_cost, wait_max, metrics.clone()),
             login_throttle: LoginThrottle::new(config.failed_logins_max, metrics.logins_refused.clone()),
         }
     }

@@ -3,7 +3,7 @@
 //! Hashing uses at most half of the CPUs, and never the threads that apply commands or serve requests.
 
 use crate::error::ApiError;
-use crate::metrics::Bounds;
+use crate::metrics::LimitMetrics;
 use crate::slow::request_trace;
 use almadia_metrics::Gauge;
 use almadia_proto::password::PASSWORD_BYTES_MAX;
@@ -35,20 +35,20 @@ fn is_blank(password: &str) -> bool {
 
 /// Hashes and verifies passwords.
 #[derive(Debug)]
-pub(crate) struct Passwords {
+pub(crate) struct PasswordHasher {
     cost: u32,
     /// Dummy hash that is checked for unknown users, so that timing does not reveal whether a user exists.
     decoy: Bytes,
     waiting: Semaphore,
     at_work: Arc<Semaphore>,
-    metrics: Bounds,
+    metrics: LimitMetrics,
     /// Maximum queueing time, after which a request is rejected without being processed.
     wait_max: Duration,
 }
 
-impl Passwords {
+impl PasswordHasher {
     /// Creates a hasher with a bcrypt `cost` from 4 to 31. Each increment doubles the work.
-    pub(crate) fn new(cost: u32, wait_max: Duration, metrics: Bounds) -> Self {
+    pub(crate) fn new(cost: u32, wait_max: Duration, metrics: LimitMetrics) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, |count| count.get());
         Self {
             cost,
@@ -149,8 +149,8 @@ mod tests {
     use super::*;
     use crate::metrics::Metrics;
 
-    fn passwords() -> Passwords {
-        Passwords::new(4, Duration::from_secs(60), Metrics::default().bounds)
+    fn passwords() -> PasswordHasher {
+        PasswordHasher::new(4, Duration::from_secs(60), Metrics::default().bounds)
     }
 
     #[tokio::test]

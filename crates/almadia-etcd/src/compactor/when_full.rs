@@ -5,7 +5,7 @@ use almadia_command::Revision;
 
 /// The space that the store and its history take on this member.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Usage {
+pub(super) struct StorageUsage {
     revision: Revision,
     compacted: Revision,
     /// Whether the index still contains compacted versions.
@@ -25,7 +25,7 @@ pub(super) struct Usage {
     budget_bytes: u64,
 }
 
-impl Usage {
+impl StorageUsage {
     pub(super) fn of(backend: &impl Backend) -> Self {
         let (view, disk_bytes) = (backend.view(), backend.status().disk_bytes);
         let (sizes, (free_bytes, volume_bytes)) = (view.sizes(), backend.disk_space());
@@ -74,15 +74,15 @@ impl Usage {
 
 /// The schedule of [`super::AutoCompaction::WhenFull`]. It reads no clock and proposes nothing.
 #[derive(Debug, Default)]
-pub(super) struct WhenFull {
+pub(super) struct LowSpaceSchedule {
     /// The compacted revision whose space had been reclaimed at the last check. Disk sizes lag by up to one check, so
     /// only the next check can rely on them.
     reclaimed: Option<Revision>,
 }
 
-impl WhenFull {
+impl LowSpaceSchedule {
     /// Returns the revision to compact to, if any: the middle of the history.
-    pub(super) fn due(&mut self, usage: &Usage) -> Option<Revision> {
+    pub(super) fn due(&mut self, usage: &StorageUsage) -> Option<Revision> {
         let reclaimed = (!usage.is_compacting && !usage.is_reclaiming).then_some(usage.compacted);
         let was_reclaimed = std::mem::replace(&mut self.reclaimed, reclaimed) == Some(usage.compacted);
         if usage.is_compacting || usage.compacted == usage.revision {
@@ -106,14 +106,14 @@ impl WhenFull {
 mod tests {
     use super::*;
 
-    fn disk(live_bytes: u64, history_bytes: u64, free_bytes: u64) -> Usage {
-        Usage {
+    fn disk(live_bytes: u64, history_bytes: u64, free_bytes: u64) -> StorageUsage {
+        StorageUsage {
             revision: Revision(100),
             live_bytes,
             history_bytes,
             free_bytes,
             volume_bytes: 100,
-            ..Usage::default()
+            ..StorageUsage::default()
         }
     }
 
@@ -126,12 +126,12 @@ mod tests {
             "something else fills the volume"
         );
         let memory = |index_bytes, old_versions| {
-            Usage {
+            StorageUsage {
                 index_bytes,
                 old_versions,
                 keys: 160,
                 budget_bytes: 100,
-                ..Usage::default()
+                ..StorageUsage::default()
             }
             .fills_memory()
         };
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn compacts_for_follower_only_if_live_data_fits() {
         let compacts = |max| {
-            let usage = Usage {
+            let usage = StorageUsage {
                 snapshot_bytes_max: Some(max),
                 ..disk(5, 56, 29)
             };
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn waits_until_previous_compaction_is_reclaimed() {
-        let (mut schedule, mut usage) = (WhenFull::default(), disk(0, 70, 10));
+        let (mut schedule, mut usage) = (LowSpaceSchedule::default(), disk(0, 70, 10));
         schedule.due(&usage);
         assert_eq!(schedule.due(&usage), Some(Revision(50)));
         (usage.compacted, usage.history_bytes, usage.is_reclaiming) = (Revision(50), 35, true);

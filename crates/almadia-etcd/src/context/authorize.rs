@@ -1,6 +1,6 @@
 //! Authorizes requests through [`almadia_member::access`] and returns views and permits to handlers.
 
-use super::{Caller, Shared};
+use super::{Caller, ServiceContext};
 use crate::backend::{Backend, FaultSwitch, IsolatedPeers, ReadError};
 use crate::error::ApiError;
 use crate::slow::{SlowLog, request_trace};
@@ -40,7 +40,7 @@ impl RootPermit {
     }
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// See [`access::authorize`].
     pub(crate) async fn authorize<'a>(
         &self,
@@ -153,7 +153,7 @@ pub(crate) fn read_freshness(serializable: bool) -> Freshness {
 }
 
 /// Wraps the member and records wait times in the request's trace.
-struct TracedSource<'a, B>(&'a Shared<B>);
+struct TracedSource<'a, B>(&'a ServiceContext<B>);
 
 impl<B: Backend> ViewSource for TracedSource<'_, B> {
     fn view(&self) -> Arc<View> {
@@ -181,7 +181,7 @@ impl<B: Backend> ViewSource for TracedSource<'_, B> {
     }
 }
 
-struct CallerCredentials<'a, B>(&'a Shared<B>, &'a Caller);
+struct CallerCredentials<'a, B>(&'a ServiceContext<B>, &'a Caller);
 
 impl<B: Backend> Credentials for CallerCredentials<'_, B> {
     type Error = ApiError;

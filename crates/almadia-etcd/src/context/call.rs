@@ -1,6 +1,6 @@
 //! Decodes requests and encodes responses for all services.
 
-use super::{Caller, Shared};
+use super::{Caller, ServiceContext};
 use crate::backend::Backend;
 use crate::messages::position::{self, Position};
 use crate::proto::BACKUP_JOB;
@@ -88,7 +88,7 @@ impl Call {
         method: impl FnOnce(&'a S, Caller, M) -> R,
     ) -> http::Response<Body>
     where
-        S: Borrow<Shared<B>>,
+        S: Borrow<ServiceContext<B>>,
         B: Backend + 'a,
         M: Message + Default + 'static,
         A: EncodeResponse,
@@ -124,7 +124,7 @@ impl Call {
     /// Reads the request of a server-streaming method.
     pub(crate) async fn message<B: Backend, M: Message + Default + 'static>(
         self,
-        shared: &Shared<B>,
+        shared: &ServiceContext<B>,
     ) -> Result<M, Status> {
         let caller = self.caller();
         let mut reader = self.reader(shared, true);
@@ -133,7 +133,10 @@ impl Call {
     }
 
     /// Returns the request messages of a client-streaming method.
-    pub(crate) fn messages<B: Backend, M: Message + Default>(self, shared: &Arc<Shared<B>>) -> Messages<M> {
+    pub(crate) fn messages<B: Backend, M: Message + Default>(
+        self,
+        shared: &Arc<ServiceContext<B>>,
+    ) -> Messages<M> {
         let caller = self.caller();
         let asked = shared.clone();
         Messages::new(
@@ -142,7 +145,7 @@ impl Call {
         )
     }
 
-    fn reader<B>(self, shared: &Shared<B>, is_awaited: bool) -> MessageReader {
+    fn reader<B>(self, shared: &ServiceContext<B>, is_awaited: bool) -> MessageReader {
         let connection = self.connection().cloned();
         MessageReader::new(
             self.encoding,
@@ -170,7 +173,7 @@ impl<A> MethodResponse<A> {
     }
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// Builds the HTTP response, which is chunked if it is large.
     fn respond<A: EncodeResponse>(&self, answer: A, connection: Option<&Activity>) -> http::Response<Body> {
         if answer.encoded_len() <= PIECE_BYTES {

@@ -2,7 +2,7 @@
 //!
 //! As in etcd, requests are validated before they are authenticated. The store checks permissions.
 
-use super::Shared;
+use super::ServiceContext;
 use crate::auth::now_ms;
 use crate::backend::Backend;
 use crate::error::ApiError;
@@ -94,7 +94,7 @@ impl Caller {
     }
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// Authenticates the caller against `view`; `None` while auth is disabled. [`View::permits`] checks permissions
     /// separately.
     ///

@@ -1,6 +1,6 @@
 //! Wraps the backend so that handlers need a permit to access it.
 //!
-//! No method returns a view: views come from [`Shared::authorize`](super::Shared::authorize).
+//! No method returns a view: views come from [`ServiceContext::authorize`](super::ServiceContext::authorize).
 
 use super::RootPermit;
 use crate::backend::{

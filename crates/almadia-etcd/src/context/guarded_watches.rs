@@ -1,6 +1,6 @@
 //! Delivers watch events only while the caller may read the watched keys.
 
-use super::{Caller, Shared};
+use super::{Caller, ServiceContext};
 use crate::backend::Backend;
 use crate::error::ApiError;
 use almadia_command::{Revision, Term};
@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 
 /// The permission-checked watchers of one caller. Undocumented methods delegate to [`Watches`].
 pub(crate) struct GuardedWatches<B> {
-    shared: Arc<Shared<B>>,
+    shared: Arc<ServiceContext<B>>,
     caller: Caller,
     watches: Watches,
     permits: BTreeMap<WatchSlot, (Permit, KeyRange)>,
@@ -40,7 +40,7 @@ pub(crate) fn need_to_watch(range: &KeyRange) -> RequiredPermission<'_> {
 }
 
 impl<B: Backend> GuardedWatches<B> {
-    pub(crate) fn new(shared: Arc<Shared<B>>, caller: Caller) -> Self {
+    pub(crate) fn new(shared: Arc<ServiceContext<B>>, caller: Caller) -> Self {
         Self {
             watches: shared.backend.unchecked.watches().watches(),
             shared,

@@ -1,6 +1,6 @@
 //! Serves login and auth status requests, which require no permission.
 
-use super::{Caller, Shared};
+use super::{Caller, ServiceContext};
 use crate::auth::{draw_secret, now_ms};
 use crate::backend::Backend;
 use crate::error::ApiError;
@@ -10,7 +10,7 @@ use almadia_store::{AuthRefusal, AuthTable};
 use std::time::Instant;
 use tonic::Status;
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// Returns whether auth is enabled. As in etcd 3.7, no login is required, but an invalid token is rejected.
     pub(crate) async fn auth_status(&self, caller: &Caller) -> Result<pb::AuthStatusResponse, ApiError> {
         self.read_barrier().await?;

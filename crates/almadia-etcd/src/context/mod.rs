@@ -19,18 +19,18 @@ pub(crate) use caller::Caller;
 pub(crate) use guarded_backend::GuardedBackend;
 pub(crate) use guarded_watches::{CheckedDelivery, GuardedWatches, need_to_watch};
 pub(crate) use propose::{WriteError, WriteResult};
-pub(crate) use reads::{ReadRequest, Reads};
+pub(crate) use reads::{ReadEstimate, ReadRequest};
 
-use crate::auth::Access;
+use crate::auth::LoginState;
 use crate::backend::{Backend, FaultSwitch};
 use crate::config::Config;
 use crate::error::ApiError;
 use crate::http::console::broadcaster::Broadcaster;
-use crate::limits::{HistorySlots, LeaseLimit, PendingGrant, Slot, Slots};
+use crate::limits::{HistorySlots, LeaseLimit, PendingGrant, Slot, SlotPool};
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::{self, CompletedRequest, SlowLog};
-use crate::spans::{Recording, Tracer};
+use crate::spans::{SpanRecorder, Tracer};
 use crate::transport::backlog::TotalBacklog;
 use crate::transport::connection_table::ConnectionTable;
 use crate::transport::message_reader::MessageBounds;
@@ -51,22 +51,22 @@ use tonic::codegen::http::{Request, Response};
 const EXPORTS_MAX: usize = 4;
 
 /// State shared by all requests.
-pub(crate) struct Shared<B> {
+pub(crate) struct ServiceContext<B> {
     pub(crate) backend: GuardedBackend<B>,
     /// The fault injector, moved out of `config` so that access requires a permit.
     faults: Option<Arc<dyn FaultSwitch>>,
     pub(crate) config: Config,
-    pub(crate) access: Access,
+    pub(crate) access: LoginState,
     pub(crate) metrics: Arc<Metrics>,
     /// The shutdown signal, which terminates streams.
-    pub(crate) stop: Stop,
+    pub(crate) stop: ShutdownSignal,
     pub(crate) connections: ConnectionTable,
     pub(crate) message_bounds: Arc<MessageBounds>,
     pub(crate) budget: Arc<ResponseBudget>,
     pub(crate) pacer: Pacer,
-    pub(crate) watch_slots: Slots,
+    pub(crate) watch_slots: SlotPool,
     /// The open streams of tenants and of unauthenticated clients.
-    stream_slots: Slots,
+    stream_slots: SlotPool,
     lease_limit: LeaseLimit,
     pub(crate) history_slots: HistorySlots,
     pub(crate) watch_backlog: Arc<TotalBacklog>,
@@ -81,7 +81,7 @@ pub(crate) struct Shared<B> {
     pub(crate) usage_reports: Arc<Semaphore>,
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// Creates the state once the member has started. Connections may already be open.
     pub(crate) fn new(
         backend: Arc<B>,
@@ -91,14 +91,14 @@ impl<B: Backend> Shared<B> {
         tracer: Option<Arc<dyn Tracer>>,
     ) -> Self {
         let bounds = &metrics.bounds;
-        let access = Access::new(&config.auth, config.request_timeout, bounds);
+        let access = LoginState::new(&config.auth, config.request_timeout, bounds);
         let history_slots = HistorySlots::new(&bounds.history_streams, &bounds.history_streams_refused);
-        let watch_slots = Slots::new(
+        let watch_slots = SlotPool::new(
             config.limits.watches_max,
             bounds.watches.clone(),
             bounds.watches_refused.clone(),
         );
-        let stream_slots = Slots::new(
+        let stream_slots = SlotPool::new(
             config.limits.requests_max,
             Gauge::default(),
             bounds.requests_refused.clone(),
@@ -124,7 +124,7 @@ impl<B: Backend> Shared<B> {
             config,
             access,
             metrics,
-            stop: Stop::default(),
+            stop: ShutdownSignal::default(),
             connections,
             message_bounds,
             budget,
@@ -197,16 +197,25 @@ impl<B: Backend> Shared<B> {
 
     /// Begins to record the spans of a request, if tracing is enabled and the request is sampled.
     #[inline]
-    pub(crate) fn begin_recording(&self, request: &Request<Body>) -> Option<Recording> {
+    pub(crate) fn begin_recording(&self, request: &Request<Body>) -> Option<SpanRecorder> {
         let sink = self.tracer.as_ref()?.sample(request.headers())?;
         // Any other path would be a span name that the client chooses.
         let method = self.metrics.method(request.uri().path())?;
         let member = self.backend.identity().member;
-        Some(Recording::begin(sink, method.name(), method.is_stream(), member))
+        Some(SpanRecorder::begin(
+            sink,
+            method.name(),
+            method.is_stream(),
+            member,
+        ))
     }
 
-    /// See [`Recording::follow`].
-    pub(crate) fn record_response(&self, recording: Recording, response: Response<Body>) -> Response<Body> {
+    /// See [`SpanRecorder::follow`].
+    pub(crate) fn record_response(
+        &self,
+        recording: SpanRecorder,
+        response: Response<Body>,
+    ) -> Response<Body> {
         recording.follow(response, |index| self.backend.unchecked.stages(index))
     }
 
@@ -264,15 +273,15 @@ impl<B: Backend> Shared<B> {
 
 /// The shutdown signal. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Stop(watch::Sender<bool>);
+pub(crate) struct ShutdownSignal(watch::Sender<bool>);
 
-impl Default for Stop {
+impl Default for ShutdownSignal {
     fn default() -> Self {
         Self(watch::Sender::new(false))
     }
 }
 
-impl Stop {
+impl ShutdownSignal {
     /// Signals shutdown.
     pub(crate) fn begin(&self) {
         self.0.send_replace(true);

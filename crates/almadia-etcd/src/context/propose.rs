@@ -1,6 +1,6 @@
 //! Proposes a caller's commands, and waits until a read is linearizable.
 
-use super::{Caller, Shared};
+use super::{Caller, ServiceContext};
 use crate::backend::{AppliedCommand, Backend, ProposeError, ReadError};
 use crate::error::ApiError;
 use crate::messages::position::Position;
@@ -100,7 +100,7 @@ impl From<WriteError> for Status {
     }
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// Proposes a command that is exempt from quotas and returns its outcome.
     pub(crate) async fn write(
         &self,

@@ -1,7 +1,7 @@
 //! Estimates the read cost of a request and reserves memory for its response.
 
 use crate::backend::Backend;
-use crate::context::{Caller, Shared};
+use crate::context::{Caller, ServiceContext};
 use crate::error::ApiError;
 use crate::slow::request_trace;
 use crate::transport::response_budget::{ResponsePermit, SMALL_KEYS_MAX, TINY_LOAD_BYTES_MAX};
@@ -29,7 +29,7 @@ const GROWTH_FACTOR_MAX: u64 = 2;
 
 /// The estimated read cost of a request, including all branches of a transaction.
 #[derive(Default)]
-pub(crate) struct Reads {
+pub(crate) struct ReadEstimate {
     /// Upper bound on the number of keys visited or returned.
     keys: u64,
     /// Number of keys in compared ranges, which cost time but no memory.
@@ -68,7 +68,7 @@ pub(crate) struct AdmittedRead {
     pub(crate) memory: Option<ResponsePermit>,
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// Admits a large read through the fair queue and reserves memory for its response. After a long wait, the result
     /// contains a newer view.
     pub(crate) async fn admit_read(
@@ -77,7 +77,7 @@ impl<B: Backend> Shared<B> {
         mut view: AuthorizedView,
         request: ReadRequest<'_>,
     ) -> Result<AdmittedRead, Status> {
-        let mut reads = Reads::of_request(self, &view, request)?;
+        let mut reads = ReadEstimate::of_request(self, &view, request)?;
         if reads.is_tiny(&view) {
             self.pacer.note_request(|| self.principal(caller).client);
             return Ok(AdmittedRead {
@@ -96,7 +96,7 @@ impl<B: Backend> Shared<B> {
             let (client, memory) = reserved?;
             view = current;
             if view.revision() != revision {
-                reads = Reads::of_request(self, &view, request)?;
+                reads = ReadEstimate::of_request(self, &view, request)?;
                 if reads.visited() > keys.saturating_mul(GROWTH_FACTOR_MAX) {
                     continue;
                 }
@@ -111,19 +111,22 @@ impl<B: Backend> Shared<B> {
     }
 }
 
-impl Reads {
-    pub(crate) fn of_removal<B: Backend>(shared: &Shared<B>, removal: &DeleteRange) -> Self {
+impl ReadEstimate {
+    pub(crate) fn of_removal<B: Backend>(shared: &ServiceContext<B>, removal: &DeleteRange) -> Self {
         let mut reads = Self::default();
         reads.add_removal(&shared.backend.unchecked.view(), removal);
         reads
     }
 
-    pub(crate) fn of_writing_txn<B: Backend>(shared: &Shared<B>, txn: &Txn) -> Result<Self, ApiError> {
+    pub(crate) fn of_writing_txn<B: Backend>(
+        shared: &ServiceContext<B>,
+        txn: &Txn,
+    ) -> Result<Self, ApiError> {
         Self::of_txn(shared, &shared.backend.unchecked.view(), txn)
     }
 
     fn of_request<B: Backend>(
-        shared: &Shared<B>,
+        shared: &ServiceContext<B>,
         view: &View,
         request: ReadRequest<'_>,
     ) -> Result<Self, ApiError> {
@@ -152,7 +155,7 @@ impl Reads {
 
     /// Estimates a transaction's reads. Rejects one that reads or compares the same keys too many times, because every
     /// member would have to apply it and replay it after a restart.
-    fn of_txn<B: Backend>(shared: &Shared<B>, view: &View, txn: &Txn) -> Result<Self, ApiError> {
+    fn of_txn<B: Backend>(shared: &ServiceContext<B>, view: &View, txn: &Txn) -> Result<Self, ApiError> {
         let mut reads = Self::default();
         reads.add_txn(view, txn);
         // The total number of keys is computed only for large transactions.
@@ -167,7 +170,7 @@ impl Reads {
     /// for the read, which is not resolved for very small reads.
     async fn permit<B: Backend>(
         self,
-        shared: &Shared<B>,
+        shared: &ServiceContext<B>,
         caller: &Caller,
     ) -> Result<(ClientId, Option<ResponsePermit>), Status> {
         let keys = self.keys;
@@ -191,7 +194,11 @@ impl Reads {
     }
 
     /// Returns the bytes of evicted records that the reads load.
-    async fn loaded_bytes<B: Backend>(self, shared: &Shared<B>, client: ClientId) -> Result<u64, Status> {
+    async fn loaded_bytes<B: Backend>(
+        self,
+        shared: &ServiceContext<B>,
+        client: ClientId,
+    ) -> Result<u64, Status> {
         if self.loading.is_empty() {
             return Ok(0);
         }
@@ -217,7 +224,7 @@ impl Reads {
     /// estimate uses the current view, and misses keys written in between.
     pub(crate) async fn permit_for_change<B: Backend>(
         self,
-        shared: &Shared<B>,
+        shared: &ServiceContext<B>,
         caller: &Caller,
     ) -> Result<Option<ResponsePermit>, Status> {
         // An unauthenticated request will be rejected, and must not keep others waiting.

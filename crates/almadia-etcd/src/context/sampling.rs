@@ -1,6 +1,6 @@
 //! Attributes requests and watch events to their keys and clients, for `almadia top`.
 
-use super::{Caller, Shared};
+use super::{Caller, ServiceContext};
 use crate::backend::Backend;
 use crate::usage::{RequestKind, RequestUsage, Sample};
 use bytes::Bytes;
@@ -10,13 +10,13 @@ const SHARED_BYTES_MAX: usize = 4096;
 
 /// Records a request when dropped. The request counts as rejected unless [`UsageGuard::answered`] was called.
 pub(crate) struct UsageGuard<'a, B: Backend> {
-    shared: &'a Shared<B>,
+    shared: &'a ServiceContext<B>,
     caller: &'a Caller,
     key: Bytes,
     measures: RequestUsage,
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// Starts tracking a read.
     pub(crate) fn note_read<'a>(&'a self, caller: &'a Caller, key: Bytes) -> UsageGuard<'a, B> {
         UsageGuard::new(self, caller, RequestKind::Read, key, 0)
@@ -60,7 +60,13 @@ impl<B: Backend> Shared<B> {
 }
 
 impl<'a, B: Backend> UsageGuard<'a, B> {
-    fn new(shared: &'a Shared<B>, caller: &'a Caller, kind: RequestKind, key: Bytes, bytes: usize) -> Self {
+    fn new(
+        shared: &'a ServiceContext<B>,
+        caller: &'a Caller,
+        kind: RequestKind,
+        key: Bytes,
+        bytes: usize,
+    ) -> Self {
         let measures = RequestUsage {
             kind,
             count: 1,

@@ -3,12 +3,12 @@
 //! Requests are dispatched in-process rather than over a connection, so the gateway has no identity of its own. The
 //! caller is the HTTP client.
 
-use super::requests::{Calls, Objects, frame};
+use super::requests::{JsonObjectReader, StreamingRequestBody, frame};
 use super::responses::GrpcMessages;
 use super::routes::{self, PREFIXES, Route};
-use super::{FullBody, Grpc, errors};
+use super::{FullBody, GrpcHandler, errors};
 use crate::backend::Backend;
-use crate::context::{Caller, Shared};
+use crate::context::{Caller, ServiceContext};
 use crate::transport::activity::Activity;
 use crate::transport::activity::in_flight;
 use crate::transport::message_reader::{Encoding, MessageReader};
@@ -43,11 +43,11 @@ pub(super) fn below_prefix(path: &str) -> Option<&str> {
 }
 
 pub(super) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     path: &str,
     parts: Parts,
     body: Body,
-    grpc: Grpc<B>,
+    grpc: GrpcHandler<B>,
 ) -> Response<Body> {
     let Some(route) = routes::find(path) else {
         return errors::no_such_path();
@@ -68,7 +68,7 @@ pub(super) async fn serve<B: Backend>(
     );
     let asked = Arc::clone(shared);
     let is_unauthenticated = Box::new(move || asked.is_unauthenticated(&caller));
-    let objects = Objects::new(reader, route, bytes_max, is_unauthenticated);
+    let objects = JsonObjectReader::new(reader, route, bytes_max, is_unauthenticated);
     let call = if route.takes_stream {
         stream_of(objects).await
     } else {
@@ -93,7 +93,7 @@ fn json_bytes_max(message_bytes_max: usize) -> usize {
 }
 
 /// Reads a unary request. An empty body gives an empty message, and trailing bytes are ignored, as in etcd.
-async fn single(mut objects: Objects, route: &Route) -> Result<Body, Status> {
+async fn single(mut objects: JsonObjectReader, route: &Route) -> Result<Body, Status> {
     let message = match objects.next().await? {
         Some(message) => message,
         None => frame(b"{}", route)?,
@@ -104,9 +104,9 @@ async fn single(mut objects: Objects, route: &Route) -> Result<Body, Status> {
 }
 
 /// Waits for the first message, and returns the request stream.
-async fn stream_of(mut objects: Objects) -> Result<Body, Status> {
+async fn stream_of(mut objects: JsonObjectReader) -> Result<Body, Status> {
     let first = objects.next().await?;
-    Ok(Body::new(Calls {
+    Ok(Body::new(StreamingRequestBody {
         first,
         others: objects,
     }))
@@ -149,7 +149,7 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
 }
 
 async fn respond<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     response: Response<Body>,
     route: &'static Route,
     connection: Option<Activity>,

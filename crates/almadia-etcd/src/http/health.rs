@@ -4,7 +4,7 @@
 
 use super::{TEXT, respond, text_response};
 use crate::backend::{Backend, HealthProblem};
-use crate::context::Shared;
+use crate::context::ServiceContext;
 use crate::error::ApiError;
 use crate::proto::etcdserverpb::AlarmType;
 use serde_json::json;
@@ -15,20 +15,20 @@ use tonic::codegen::http::{Response, StatusCode};
 const AWAITS_VOTE: &str = "this new member does not vote yet";
 
 /// The checks of `/livez`.
-static LIVE: [Check; 1] = [Check::View];
+static LIVE: [ProbeCheck; 1] = [ProbeCheck::View];
 
 /// The checks of `/readyz`.
-static READY: [Check; 6] = [
-    Check::NotStopping,
-    Check::Disk,
-    Check::DataCorruption,
-    Check::SerializableRead,
-    Check::LinearizableRead,
-    Check::NonLearner,
+static READY: [ProbeCheck; 6] = [
+    ProbeCheck::NotStopping,
+    ProbeCheck::Disk,
+    ProbeCheck::DataCorruption,
+    ProbeCheck::SerializableRead,
+    ProbeCheck::LinearizableRead,
+    ProbeCheck::NonLearner,
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Check {
+pub(super) enum ProbeCheck {
     NotStopping,
     /// The disk is not significantly less healthy than the disks of a majority of members.
     Disk,
@@ -46,7 +46,7 @@ pub(super) enum ProbeKind {
     /// `/health`.
     Health,
     /// `/livez`, `/readyz`, or a subpath that selects a single check.
-    Checks(&'static str, &'static [Check]),
+    Checks(&'static str, &'static [ProbeCheck]),
 }
 
 impl ProbeKind {
@@ -55,7 +55,7 @@ impl ProbeKind {
         if path == "/health" {
             return Some(Self::Health);
         }
-        let (kind, checks, below): (_, &'static [Check], &str) = match path.strip_prefix("/livez") {
+        let (kind, checks, below): (_, &'static [ProbeCheck], &str) = match path.strip_prefix("/livez") {
             Some(below) => ("livez", &LIVE, below),
             None => ("readyz", &READY, path.strip_prefix("/readyz")?),
         };
@@ -68,8 +68,12 @@ impl ProbeKind {
     }
 
     /// Runs the checks and builds the response.
-    pub(super) async fn answer<B: Backend>(self, shared: &Shared<B>, query: Option<&str>) -> Response<Body> {
-        let query = Query(query.unwrap_or_default());
+    pub(super) async fn answer<B: Backend>(
+        self,
+        shared: &ServiceContext<B>,
+        query: Option<&str>,
+    ) -> Response<Body> {
+        let query = QueryString(query.unwrap_or_default());
         match self {
             Self::Health => health(shared, query).await,
             Self::Checks(kind, checks) => probe(shared, kind, checks, query).await,
@@ -79,9 +83,9 @@ impl ProbeKind {
 
 /// A query string. The relevant parameters need no percent-decoding.
 #[derive(Clone, Copy)]
-struct Query<'a>(&'a str);
+struct QueryString<'a>(&'a str);
 
-impl<'a> Query<'a> {
+impl<'a> QueryString<'a> {
     fn values(self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.split('&').filter_map(move |pair| {
             let (given, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -94,7 +98,7 @@ impl<'a> Query<'a> {
     }
 }
 
-async fn health<B: Backend>(shared: &Shared<B>, query: Query<'_>) -> Response<Body> {
+async fn health<B: Backend>(shared: &ServiceContext<B>, query: QueryString<'_>) -> Response<Body> {
     let serializable = query.values("serializable").any(|value| value == "true");
     let found = unhealthy(shared, query, serializable).await;
     shared.metrics.probes.note_health(found.is_none());
@@ -116,7 +120,11 @@ pub(super) fn answer(is_healthy: bool, reason: &str) -> Response<Body> {
 }
 
 /// Returns the reason why the member is unhealthy, using etcd's error text.
-async fn unhealthy<B: Backend>(shared: &Shared<B>, query: Query<'_>, serializable: bool) -> Option<String> {
+async fn unhealthy<B: Backend>(
+    shared: &ServiceContext<B>,
+    query: QueryString<'_>,
+    serializable: bool,
+) -> Option<String> {
     let alarms = shared.backend.active_alarms();
     let raised = alarms
         .iter()
@@ -141,16 +149,16 @@ async fn unhealthy<B: Backend>(shared: &Shared<B>, query: Query<'_>, serializabl
 }
 
 /// Returns the disk problem that fails the readiness check, if any.
-fn disk_problem<B: Backend>(shared: &Shared<B>) -> Option<HealthProblem> {
+fn disk_problem<B: Backend>(shared: &ServiceContext<B>) -> Option<HealthProblem> {
     let health = shared.backend.health();
     health.problem.filter(|_| !health.is_ready())
 }
 
 async fn probe<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     kind: &str,
-    checks: &[Check],
-    query: Query<'_>,
+    checks: &[ProbeCheck],
+    query: QueryString<'_>,
 ) -> Response<Body> {
     let (mut text, mut all_right, mut has_new_failure) = (String::new(), true, false);
     for check in checks.iter().filter(|check| !query.excludes(check.name())) {
@@ -162,7 +170,7 @@ async fn probe<B: Backend>(
         // Writing into a string never fails.
         let _ = match &looked {
             // Only worth a line when they fail: etcd has no such checks.
-            Ok(()) if matches!(check, Check::NotStopping | Check::Disk) => Ok(()),
+            Ok(()) if matches!(check, ProbeCheck::NotStopping | ProbeCheck::Disk) => Ok(()),
             Ok(()) => writeln!(text, "[+]{} ok", check.name()),
             Err(reason) => {
                 all_right = false;
@@ -170,7 +178,7 @@ async fn probe<B: Backend>(
             }
         };
         // The reads that follow would wait for the disk, and the prober would time out without learning the cause.
-        if looked.is_err() && *check == Check::Disk {
+        if looked.is_err() && *check == ProbeCheck::Disk {
             break;
         }
     }
@@ -188,7 +196,7 @@ async fn probe<B: Backend>(
     text_response(StatusCode::OK, text)
 }
 
-impl Check {
+impl ProbeCheck {
     fn name(self) -> &'static str {
         match self {
             Self::NotStopping => "not_stopping",
@@ -202,7 +210,7 @@ impl Check {
     }
 
     /// Runs the check, and returns the reason if it fails.
-    async fn look<B: Backend>(self, shared: &Shared<B>) -> Result<(), String> {
+    async fn look<B: Backend>(self, shared: &ServiceContext<B>) -> Result<(), String> {
         let text = |error: ApiError| error.code_and_text().1.to_owned();
         match self {
             Self::NotStopping if shared.backend.is_stopping() => Err("the member is stopping".to_owned()),

@@ -1,7 +1,7 @@
 //! Serves `/metrics` for the API layer, the member and any additional sources.
 
 use crate::backend::Backend;
-use crate::context::Shared;
+use crate::context::ServiceContext;
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb::AlarmType;
 use almadia_member::Phase;
@@ -10,7 +10,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Response, header};
 
 /// Returns the response to a scrape.
-pub(super) fn respond<B: Backend>(shared: &Shared<B>) -> Response<Body> {
+pub(super) fn respond<B: Backend>(shared: &ServiceContext<B>) -> Response<Body> {
     let mut writer = MetricsWriter::default();
     shared.metrics.write_edge(&mut writer);
     write_connections(shared, &mut writer);
@@ -44,7 +44,7 @@ fn response(writer: MetricsWriter) -> Response<Body> {
 }
 
 #[rustfmt::skip] // One metric a line.
-fn write_connections<B: Backend>(shared: &Shared<B>, writer: &mut MetricsWriter) {
+fn write_connections<B: Backend>(shared: &ServiceContext<B>, writer: &mut MetricsWriter) {
     let ((received, sent), (requests, busiest)) = (shared.connections.bytes(), shared.connections.requests());
     writer.counter("etcd_network_client_grpc_received_bytes_total", "The total number of bytes received from clients.", received);
     writer.counter("etcd_network_client_grpc_sent_bytes_total", "The total number of bytes sent to clients.", sent);
@@ -54,7 +54,7 @@ fn write_connections<B: Backend>(shared: &Shared<B>, writer: &mut MetricsWriter)
 
 /// Writes the member's metrics, and the etcd version and alarms that only the API layer knows.
 #[rustfmt::skip] // One metric a line.
-fn write_member<B: Backend>(shared: &Shared<B>, writer: &mut MetricsWriter) {
+fn write_member<B: Backend>(shared: &ServiceContext<B>, writer: &mut MetricsWriter) {
     shared.backend.write_metrics(writer);
     let version = shared.config.version.as_str();
     let cluster_version = version.rsplit_once('.').map_or(version, |(start, _)| start);

@@ -15,7 +15,7 @@ mod routes;
 pub(crate) mod startup;
 
 use crate::backend::Backend;
-use crate::context::Shared;
+use crate::context::ServiceContext;
 use crate::services::maintenance::cluster_version;
 use crate::transport::connection_info::ServedProtocols;
 use bytes::Bytes;
@@ -35,19 +35,19 @@ const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 pub(crate) type GrpcResponse = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
 /// The gRPC handler, passed as a function because the gateway must not import the router.
-pub(crate) type Grpc<B> = fn(Arc<Shared<B>>, Request<Body>) -> GrpcResponse;
+pub(crate) type GrpcHandler<B> = fn(Arc<ServiceContext<B>>, Request<Body>) -> GrpcResponse;
 
 /// Serves a non-gRPC request.
 pub(crate) async fn serve<B: Backend>(
-    shared: Arc<Shared<B>>,
+    shared: Arc<ServiceContext<B>>,
     served: ServedProtocols,
     request: Request<Body>,
-    grpc: Grpc<B>,
+    grpc: GrpcHandler<B>,
 ) -> Response<Body> {
     let (parts, body) = request.into_parts();
     if !served.has_http() {
         // Supervisors have endpoints of their own, and browsers are not served there.
-        return match Page::of(parts.uri.path())
+        return match MonitoringEndpoint::of(parts.uri.path())
             .filter(|page| served.has_metrics() && page.is_for_supervisors())
         {
             Some(page) => page.show(&shared, &parts).await,
@@ -57,7 +57,7 @@ pub(crate) async fn serve<B: Backend>(
     if let Some(misdirected) = access::misdirected(&parts, &shared.config.host_whitelist) {
         return misdirected;
     }
-    if let Some(page) = console::Page::of(parts.uri.path()).filter(|_| shared.config.console) {
+    if let Some(page) = console::ConsoleResource::of(parts.uri.path()).filter(|_| shared.config.console) {
         // `--cors` does not apply: only the pages of members may read it.
         return page.serve(&shared, &parts).await;
     }
@@ -74,16 +74,16 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 async fn answer<B: Backend>(
-    shared: Arc<Shared<B>>,
+    shared: Arc<ServiceContext<B>>,
     parts: Parts,
     body: Body,
-    grpc: Grpc<B>,
+    grpc: GrpcHandler<B>,
 ) -> Response<Body> {
     let path = parts.uri.path().to_owned();
     if let Some(path) = gateway::below_prefix(&path).filter(|_| shared.config.json_gateway) {
         return gateway::serve(&shared, path, parts, body, grpc).await;
     }
-    match Page::of(&path) {
+    match MonitoringEndpoint::of(&path) {
         Some(page) => page.show(&shared, &parts).await,
         None => no_such_page(),
     }
@@ -94,14 +94,14 @@ fn no_such_page() -> Response<Body> {
 }
 
 /// An HTTP endpoint for monitoring and tools.
-enum Page {
+enum MonitoringEndpoint {
     Metrics,
     Version,
     Vars,
     Health(health::ProbeKind),
 }
 
-impl Page {
+impl MonitoringEndpoint {
     fn of(path: &str) -> Option<Self> {
         match path {
             "/metrics" => Some(Self::Metrics),
@@ -115,7 +115,7 @@ impl Page {
         matches!(self, Self::Metrics | Self::Health(_))
     }
 
-    async fn show<B: Backend>(self, shared: &Shared<B>, parts: &Parts) -> Response<Body> {
+    async fn show<B: Backend>(self, shared: &ServiceContext<B>, parts: &Parts) -> Response<Body> {
         if parts.method != Method::GET {
             return only_get();
         }
@@ -185,7 +185,7 @@ impl HttpBody for FullBody {
 }
 
 /// Serves `/version`, which reports the emulated etcd release. Clients request it first.
-fn version<B: Backend>(shared: &Shared<B>) -> Response<Body> {
+fn version<B: Backend>(shared: &ServiceContext<B>) -> Response<Body> {
     let downgrade_target = shared.backend.downgrade_target();
     let version = cluster_version(&downgrade_target, &shared.config);
     json_response(StatusCode::OK, version_json(&shared.config.version, version))
@@ -202,7 +202,7 @@ pub(crate) fn version_json(server: &str, cluster: &str) -> String {
 }
 
 /// Serves `/debug/vars`: the Raft status under etcd's variable name. etcd's Go memory statistics are omitted.
-fn vars<B: Backend>(shared: &Shared<B>) -> Response<Body> {
+fn vars<B: Backend>(shared: &ServiceContext<B>) -> Response<Body> {
     let status = shared.backend.raft_status();
     let state = if status.is_leader {
         "StateLeader"

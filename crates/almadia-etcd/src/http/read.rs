@@ -68,7 +68,7 @@ impl<'de> Visitor<'de> for MessageSeed<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<(), A::Error> {
-        let mut fields = Fields {
+        let mut fields = FieldParser {
             kind: self.kind,
             into: self.into,
             seen: BTreeSet::new(),
@@ -78,14 +78,14 @@ impl<'de> Visitor<'de> for MessageSeed<'_> {
 }
 
 /// Parser state for the fields of one message.
-struct Fields<'a> {
+struct FieldParser<'a> {
     kind: &'a MessageDescriptor,
     into: &'a mut Vec<u8>,
     /// Numbers of the fields seen so far.
     seen: BTreeSet<u32>,
 }
 
-impl Fields<'_> {
+impl FieldParser<'_> {
     /// Reads an object's fields. Inside a `oneof` wrapper, reads only the variants of that `oneof`.
     fn read<'de, A: MapAccess<'de>>(
         &mut self,
@@ -112,7 +112,7 @@ impl Fields<'_> {
             }
             let around = self.kind.oneofs().find(|oneof| same_name(oneof.name(), &name));
             match around.filter(|_| choice.is_none()) {
-                Some(choice) => map.next_value_seed(ChoiceSeed {
+                Some(choice) => map.next_value_seed(OneofSeed {
                     fields: self,
                     choice: &choice,
                 })?,
@@ -145,12 +145,12 @@ impl Fields<'_> {
 }
 
 /// Reads the wrapper object of a `oneof`.
-struct ChoiceSeed<'a, 'b> {
-    fields: &'a mut Fields<'b>,
+struct OneofSeed<'a, 'b> {
+    fields: &'a mut FieldParser<'b>,
     choice: &'a OneofDescriptor,
 }
 
-impl<'de> DeserializeSeed<'de> for ChoiceSeed<'_, '_> {
+impl<'de> DeserializeSeed<'de> for OneofSeed<'_, '_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -158,7 +158,7 @@ impl<'de> DeserializeSeed<'de> for ChoiceSeed<'_, '_> {
     }
 }
 
-impl<'de> Visitor<'de> for ChoiceSeed<'_, '_> {
+impl<'de> Visitor<'de> for OneofSeed<'_, '_> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

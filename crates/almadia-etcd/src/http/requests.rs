@@ -14,16 +14,16 @@ use std::task::{Context, Poll, ready};
 use tonic::Status;
 
 /// Reads JSON objects from a request body.
-pub(super) struct Objects {
+pub(super) struct JsonObjectReader {
     reader: MessageReader,
     route: &'static Route,
     bytes_max: usize,
-    scan: Scan,
+    scan: JsonObjectScanner,
     /// Called for partially received objects, because unauthenticated clients have a lower buffer limit.
     is_unauthenticated: Box<dyn Fn() -> bool + Send>,
 }
 
-impl Objects {
+impl JsonObjectReader {
     /// Creates a reader for JSON objects of up to `bytes_max` bytes each.
     pub(super) fn new(
         reader: MessageReader,
@@ -35,7 +35,7 @@ impl Objects {
             reader,
             route,
             bytes_max,
-            scan: Scan::default(),
+            scan: JsonObjectScanner::default(),
             is_unauthenticated,
         }
     }
@@ -54,7 +54,7 @@ impl Objects {
             });
         match ready!(cut)? {
             Some(json) => {
-                self.scan = Scan::default();
+                self.scan = JsonObjectScanner::default();
                 Poll::Ready(frame(&json, self.route).map(Some))
             }
             None if self.scan.has_begun() => {
@@ -81,12 +81,12 @@ pub(super) fn frame(json: &[u8], route: &Route) -> Result<Bytes, Status> {
 }
 
 /// A streaming request body that yields the already validated first message, and then the rest.
-pub(super) struct Calls {
+pub(super) struct StreamingRequestBody {
     pub(super) first: Option<Bytes>,
-    pub(super) others: Objects,
+    pub(super) others: JsonObjectReader,
 }
 
-impl HttpBody for Calls {
+impl HttpBody for StreamingRequestBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -105,7 +105,7 @@ impl HttpBody for Calls {
 /// Finds the end of the first JSON object by tracking brackets and strings. The object is validated only once it is
 /// complete. The scan is resumable, so each byte is scanned once.
 #[derive(Default)]
-struct Scan {
+struct JsonObjectScanner {
     looked: usize,
     /// Bracket nesting depth, which is 0 before the object starts.
     depth: usize,
@@ -113,7 +113,7 @@ struct Scan {
     is_escaped: bool,
 }
 
-impl Scan {
+impl JsonObjectScanner {
     fn has_begun(&self) -> bool {
         self.depth > 0
     }
@@ -162,7 +162,8 @@ mod tests {
 
     /// Returns the objects parsed from `text` when it arrives in chunks of `piece` bytes.
     fn found(text: &str, piece: usize) -> Result<Vec<String>, String> {
-        let (mut gathered, mut scan, mut objects) = (BytesMut::new(), Scan::default(), Vec::new());
+        let (mut gathered, mut scan, mut objects) =
+            (BytesMut::new(), JsonObjectScanner::default(), Vec::new());
         for chunk in text.as_bytes().chunks(piece) {
             gathered.extend_from_slice(chunk);
             while let Some(end) = scan
@@ -170,7 +171,7 @@ mod tests {
                 .map_err(|status| status.message().to_owned())?
             {
                 objects.push(String::from_utf8_lossy(&gathered.split_to(end)).into_owned());
-                scan = Scan::default();
+                scan = JsonObjectScanner::default();
             }
         }
         if scan.has_begun() {

@@ -57,7 +57,7 @@ impl GrpcMessages {
     pub(super) async fn lines(mut self) -> Result<Body, Status> {
         let line = self.result().await?;
         let next = line.is_some().then(|| Box::pin(self.line()) as NextLine);
-        Ok(Body::new(Lines {
+        Ok(Body::new(JsonLinesBody {
             line: line.unwrap_or_default(),
             next,
         }))
@@ -153,13 +153,13 @@ fn refused_by(frame: &Frame<Bytes>) -> Result<(), Status> {
 type NextLine = Pin<Box<dyn Future<Output = Option<(Body, Option<GrpcMessages>)>> + Send>>;
 
 /// A response body of newline-delimited JSON.
-struct Lines {
+struct JsonLinesBody {
     line: Body,
     /// `None` after the last line.
     next: Option<NextLine>,
 }
 
-impl HttpBody for Lines {
+impl HttpBody for JsonLinesBody {
     type Data = Bytes;
     type Error = Status;
 

@@ -11,10 +11,10 @@ use std::sync::LazyLock;
 pub(super) const PREFIXES: [&str; 3] = ["/v3/", "/v3beta/", "/v3alpha/"];
 
 /// A method name and its HTTP paths, relative to the version prefix.
-type Paths = (&'static str, &'static [&'static str]);
+type MethodPaths = (&'static str, &'static [&'static str]);
 
 /// The gateway routes, grouped by service.
-const PATHS: [(&str, &[Paths]); 8] = [
+const PATHS: [(&str, &[MethodPaths]); 8] = [
     (
         "etcdserverpb.KV",
         &[

@@ -15,11 +15,11 @@ const CHECKS_PER_GRANT: usize = 64;
 #[derive(Debug)]
 pub(crate) struct LeaseLimit {
     max: usize,
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<LeaseAccounting>,
 }
 
 #[derive(Debug, Default)]
-struct Ledger {
+struct LeaseAccounting {
     pending_count: usize,
     /// The leases granted from the reserve, by user. Empty while the reserve is unused.
     users: BTreeMap<u64, VecDeque<LeaseId>>,
@@ -75,12 +75,12 @@ impl LeaseLimit {
         })
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+    fn ledger(&self) -> MutexGuard<'_, LeaseAccounting> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Ledger {
+impl LeaseAccounting {
     fn held_by(&mut self, user: u64, leases: &LeaseTable) -> usize {
         let ids = self.users.entry(user).or_default();
         for _ in 0..ids.len().min(CHECKS_PER_GRANT) {

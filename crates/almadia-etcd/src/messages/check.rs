@@ -107,9 +107,9 @@ fn one_operation(operation: &RequestOp, operations_max: usize, nested_max: usize
 
 /// Keys that a list of operations writes, nested transactions included.
 #[derive(Default)]
-struct Writes<'a> {
+struct WriteSet<'a> {
     puts: BTreeSet<&'a Bytes>,
-    deletes: Spans<'a>,
+    deletes: DeletedIntervals<'a>,
 }
 
 /// Applies etcd's rule that a put conflicts with another put or a delete of the same key, including these quirks:
@@ -117,8 +117,8 @@ struct Writes<'a> {
 /// - `range_end` is taken literally, so an open-ended delete (one zero byte) covers nothing, like any inverted range;
 /// - the two branches of one nested transaction may put the same key, but siblings are checked against both branches;
 /// - puts of a nested transaction are checked against the deletes of this list and of *earlier* siblings only.
-fn writes(operations: &[RequestOp]) -> Result<Writes<'_>, ApiError> {
-    let mut found = Writes::default();
+fn writes(operations: &[RequestOp]) -> Result<WriteSet<'_>, ApiError> {
+    let mut found = WriteSet::default();
     for operation in operations {
         if let Some(request_op::Request::RequestDeleteRange(request)) = &operation.request {
             found.deletes.add(&request.key, &request.range_end);
@@ -137,7 +137,7 @@ fn writes(operations: &[RequestOp]) -> Result<Writes<'_>, ApiError> {
     Ok(found)
 }
 
-impl<'a> Writes<'a> {
+impl<'a> WriteSet<'a> {
     fn add_put(&mut self, key: &'a Bytes) -> Result<(), ApiError> {
         if self.deletes.cover(key) || !self.puts.insert(key) {
             return Err(ApiError::DuplicateKey);
@@ -167,20 +167,20 @@ impl<'a> Writes<'a> {
 /// The deleted keys as sorted, disjoint intervals. A malicious transaction can have 100,000 deletes, so lookups must
 /// not be linear.
 #[derive(Default)]
-struct Spans<'a> {
-    ends: BTreeMap<&'a [u8], End<'a>>,
+struct DeletedIntervals<'a> {
+    ends: BTreeMap<&'a [u8], IntervalEnd<'a>>,
 }
 
 /// The end bound of an interval.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End<'a> {
+enum IntervalEnd<'a> {
     /// An inclusive bound.
     Including(&'a [u8]),
     /// An exclusive bound.
     Before(&'a [u8]),
 }
 
-impl End<'_> {
+impl IntervalEnd<'_> {
     fn covers(self, key: &[u8]) -> bool {
         match self {
             Self::Including(last) => key <= last,
@@ -197,12 +197,12 @@ impl End<'_> {
     }
 }
 
-impl<'a> Spans<'a> {
+impl<'a> DeletedIntervals<'a> {
     fn add(&mut self, key: &'a Bytes, range_end: &'a Bytes) {
         let end = if range_end.is_empty() {
-            End::Including(key)
+            IntervalEnd::Including(key)
         } else {
-            End::Before(range_end)
+            IntervalEnd::Before(range_end)
         };
         if end.covers(key) {
             self.add_span(key, end);
@@ -227,7 +227,7 @@ impl<'a> Spans<'a> {
     }
 
     /// Adds an interval, merging it with any that it overlaps.
-    fn add_span(&mut self, mut start: &'a [u8], mut end: End<'a>) {
+    fn add_span(&mut self, mut start: &'a [u8], mut end: IntervalEnd<'a>) {
         if let Some((&before, &its_end)) = self.ends.range(..=start).next_back()
             && its_end.covers(start)
         {

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 /// The keys that a list of operations writes, with unmerged deletions.
 #[derive(Default)]
-struct SlowWrites {
+struct NaiveWriteSet {
     puts: Vec<Bytes>,
     deletes: Vec<(Bytes, Bytes)>,
 }
@@ -18,8 +18,8 @@ fn covers(delete: &(Bytes, Bytes), key: &Bytes) -> bool {
     }
 }
 
-fn slow_writes(operations: &[RequestOp]) -> Option<SlowWrites> {
-    let mut found = SlowWrites::default();
+fn slow_writes(operations: &[RequestOp]) -> Option<NaiveWriteSet> {
+    let mut found = NaiveWriteSet::default();
     for operation in operations {
         if let Some(request_op::Request::RequestDeleteRange(delete)) = &operation.request {
             found.deletes.push((delete.key.clone(), delete.range_end.clone()));
@@ -112,7 +112,7 @@ proptest! {
         deletes in proptest::collection::vec((key(), prop_oneof![Just(Bytes::new()), key()]), 0..8),
         asked in key(),
     ) {
-        let mut spans = Spans::default();
+        let mut spans = DeletedIntervals::default();
         for (key, range_end) in &deletes {
             spans.add(key, range_end);
         }

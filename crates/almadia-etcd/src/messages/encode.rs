@@ -130,7 +130,7 @@ impl Reply for RangeReply {
     }
 
     fn into_segments(self) -> VecDeque<Segment> {
-        let mut segments = Segments::default();
+        let mut segments = SegmentBuilder::default();
         put_header(&self.header, &mut segments.bytes);
         segments.range(self.answer, self.keys_only);
         segments.finish()
@@ -148,7 +148,7 @@ impl Reply for PutReply {
     }
 
     fn into_segments(self) -> VecDeque<Segment> {
-        let mut segments = Segments::default();
+        let mut segments = SegmentBuilder::default();
         put_header(&self.header, &mut segments.bytes);
         segments.records(2, self.prev, false);
         segments.finish()
@@ -170,7 +170,7 @@ impl Reply for DeleteRangeReply {
     }
 
     fn into_segments(self) -> VecDeque<Segment> {
-        let mut segments = Segments::default();
+        let mut segments = SegmentBuilder::default();
         put_header(&self.header, &mut segments.bytes);
         segments.delete_range(self.deleted, self.prev);
         segments.finish()
@@ -192,7 +192,7 @@ impl Reply for TxnReply {
     }
 
     fn into_segments(self) -> VecDeque<Segment> {
-        let mut segments = Segments::default();
+        let mut segments = SegmentBuilder::default();
         put_header(&self.header, &mut segments.bytes);
         segments.txn(self.answer, &self.values);
         segments.finish()
@@ -201,13 +201,13 @@ impl Reply for TxnReply {
 
 /// The segments of a large response. Records are referenced, and only the bytes between them are encoded.
 #[derive(Default)]
-pub(crate) struct Segments {
+pub(crate) struct SegmentBuilder {
     done: VecDeque<Segment>,
     /// Encoded bytes that follow the last segment.
     pub(crate) bytes: Vec<u8>,
 }
 
-impl Segments {
+impl SegmentBuilder {
     fn records(
         &mut self,
         field: u32,
@@ -478,8 +478,8 @@ pub(crate) fn put_bool(field: u32, flag: bool, into: &mut impl BufMut) {
 }
 
 /// An element of a repeated protobuf field.
-pub trait Item: Send + 'static {
-    /// Returns the number of bytes that [`Item::encode`] writes.
+pub trait RepeatedElement: Send + 'static {
+    /// Returns the number of bytes that [`RepeatedElement::encode`] writes.
     fn encoded_len(&self) -> usize;
 
     /// Writes the field.
@@ -487,7 +487,7 @@ pub trait Item: Send + 'static {
 }
 
 /// A repeated field that may be very long.
-pub struct List<T> {
+pub struct RepeatedField<T> {
     items: Vec<T>,
     encoded_len: usize,
 }
@@ -495,20 +495,20 @@ pub struct List<T> {
 /// A message whose repeated field is encoded separately.
 pub struct ListMessage<M, T> {
     pub(crate) message: M,
-    pub(crate) list: List<T>,
+    pub(crate) list: RepeatedField<T>,
     /// Memory reserved for a large response.
     pub(crate) permit: Option<ResponsePermit>,
 }
 
-impl<T: Item> List<T> {
+impl<T: RepeatedElement> RepeatedField<T> {
     pub(crate) fn of(items: impl IntoIterator<Item = T>) -> Self {
         let items: Vec<T> = items.into_iter().collect();
-        let encoded_len = items.iter().map(Item::encoded_len).sum();
+        let encoded_len = items.iter().map(RepeatedElement::encoded_len).sum();
         Self { items, encoded_len }
     }
 }
 
-impl<M: Message + 'static, T: Item> Reply for ListMessage<M, T> {
+impl<M: Message + 'static, T: RepeatedElement> Reply for ListMessage<M, T> {
     fn encoded_len(&self) -> usize {
         self.message.encoded_len() + self.list.encoded_len
     }
@@ -525,7 +525,7 @@ impl<M: Message + 'static, T: Item> Reply for ListMessage<M, T> {
     }
 
     fn into_segments(self) -> VecDeque<Segment> {
-        let mut segments = Segments::default();
+        let mut segments = SegmentBuilder::default();
         self.message.encode_raw(&mut segments.bytes);
         segments.each(self.list.items.into_iter(), |item, laid| {
             item.encode(&mut laid.bytes)

@@ -9,7 +9,7 @@ const ENDINGS: [&str; 5] = ["cancelled", "evicted", "slow_headers", "idle", "unt
 metrics! {
     /// Usage and rejection metrics for resource limits. Clones share state.
     #[derive(Clone, Debug)]
-    pub(crate) struct Bounds {
+    pub(crate) struct LimitMetrics {
         pub(crate) connections: Gauge
             => "almadia_client_connections", "Number of open client connections.";
         pub(crate) connections_opened: Counter
@@ -49,7 +49,7 @@ metrics! {
     }
 }
 
-impl Bounds {
+impl LimitMetrics {
     /// Counts a connection that the server closes.
     pub(crate) fn note_ended(&self, why: CloseReason) {
         self.connections_ended.with(&[ENDINGS[why as usize]]).inc();

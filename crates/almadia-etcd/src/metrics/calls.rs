@@ -1,7 +1,7 @@
 //! Counts and times calls by method and status code, using Go's gRPC metric names.
 
-use super::latency::{BucketCounts, Latency};
-use super::requests::{MethodDurations, Requests};
+use super::latency::{BucketCounts, LatencyHistograms};
+use super::requests::{MethodDurations, RequestDurations};
 use crate::proto::METHODS;
 use crate::slow::request_trace::RequestTrace;
 use crate::transport::wire::STATUS;
@@ -61,15 +61,15 @@ fn usual_buckets() -> Histogram {
 }
 
 /// Metrics of all methods.
-pub(super) struct Calls {
+pub(super) struct GrpcCallMetrics {
     metrics: CallMetrics,
-    requests: Requests,
-    latency: Latency,
-    by_path: HashMap<String, Method>,
+    requests: RequestDurations,
+    latency: LatencyHistograms,
+    by_path: HashMap<String, MethodMetrics>,
 }
 
 /// The metrics of one method.
-pub(crate) struct Method {
+pub(crate) struct MethodMetrics {
     is_stream: bool,
     started: Counter,
     handled: [Counter; CODES.len()],
@@ -82,14 +82,18 @@ pub(crate) struct Method {
     labels: [&'static str; 3],
 }
 
-impl Default for Calls {
+impl Default for GrpcCallMetrics {
     fn default() -> Self {
-        let (metrics, requests, latency) = (CallMetrics::default(), Requests::default(), Latency::default());
+        let (metrics, requests, latency) = (
+            CallMetrics::default(),
+            RequestDurations::default(),
+            LatencyHistograms::default(),
+        );
         let mut by_path = HashMap::new();
         for &(service, methods) in METHODS {
             for &(name, kind) in methods {
                 let path = format!("/{service}/{name}");
-                let method = Method {
+                let method = MethodMetrics {
                     is_stream: kind != UNARY,
                     started: metrics.started.with(&[name, service, kind]),
                     handled: CODES.map(|code| metrics.handled.with(&[code, name, service, kind])),
@@ -111,7 +115,7 @@ impl Default for Calls {
     }
 }
 
-impl Calls {
+impl GrpcCallMetrics {
     /// Writes the per-method call metrics and the metrics derived from them.
     #[rustfmt::skip] // One metric a line.
     pub(super) fn write(&self, writer: &mut MetricsWriter) {
@@ -134,12 +138,12 @@ impl Calls {
         self.latency.read()
     }
 
-    pub(super) fn find(&self, path: &str) -> Option<&Method> {
+    pub(super) fn find(&self, path: &str) -> Option<&MethodMetrics> {
         self.by_path.get(path)
     }
 }
 
-impl Method {
+impl MethodMetrics {
     pub(super) fn begin(&self) {
         self.started.inc();
     }
@@ -216,7 +220,7 @@ impl Method {
 }
 
 /// Guard for a pending call. If it is dropped early, the call counts as cancelled, as in etcd.
-pub(crate) struct PendingCall<'a>(Option<&'a Method>);
+pub(crate) struct PendingCall<'a>(Option<&'a MethodMetrics>);
 
 impl PendingCall<'_> {
     /// Disarms the guard, because the call has a response with its own status.
@@ -298,14 +302,14 @@ mod tests {
 
     #[test]
     fn calls_are_counted_by_method_and_code() {
-        let calls = Calls::default();
+        let calls = GrpcCallMetrics::default();
         let put = calls.find("/etcdserverpb.KV/Put").unwrap();
         for _ in 0..3 {
             put.begin();
             put.note(http::Response::new(Body::empty()), ());
         }
         put.note(Status::permission_denied("no").into_http(), ());
-        let count = |method: &Method, code: usize| method.handled[code].get();
+        let count = |method: &MethodMetrics, code: usize| method.handled[code].get();
         assert_eq!(
             (put.started.get(), count(put, 0), count(put, 7), count(put, 1)),
             (3, 3, 1, 0)
@@ -315,7 +319,7 @@ mod tests {
 
     #[test]
     fn method_types_match_proto_files() {
-        let calls = Calls::default();
+        let calls = GrpcCallMetrics::default();
         for (path, kind) in [
             ("/almadia.v1.Admin/ReportBackup", UNARY),
             ("/etcdserverpb.KV/RangeStream", "server_stream"),
@@ -331,7 +335,7 @@ mod tests {
 
     #[tokio::test]
     async fn intentional_waits_are_not_timed() {
-        let calls = Calls::default();
+        let calls = GrpcCallMetrics::default();
         let lock = calls.find("/v3lockpb.Lock/Lock").unwrap();
         let (response, now) = (http::Response::new(Body::empty()), Instant::now());
         let (_, asked) =
@@ -344,7 +348,7 @@ mod tests {
 
     #[tokio::test]
     async fn streams_are_counted_by_final_status() {
-        let calls = Calls::default();
+        let calls = GrpcCallMetrics::default();
         let watch = calls.find("/etcdserverpb.Watch/Watch").unwrap();
         let counts = || [0, CANCELED, 9, 14].map(|code| watch.handled[code].get());
         watch.note(Status::failed_precondition("no").into_http(), ());

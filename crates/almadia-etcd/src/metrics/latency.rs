@@ -8,7 +8,7 @@ use std::time::Duration;
 metrics! {
     /// Read and write latency histograms. Clones share state.
     #[derive(Clone, Debug)]
-    pub(crate) struct Latency {
+    pub(crate) struct LatencyHistograms {
         took: Family<Histogram> = Family::new(&["kind"], buckets).showing(&["read", "write"])
             => "almadia_request_seconds", "Latency of reads (Range) and writes (Put, DeleteRange, Txn) until the response is ready to send, with finer buckets than grpc_server_handling_seconds.";
     }
@@ -27,7 +27,7 @@ pub(crate) struct BucketCounts {
     pub(crate) count: u64,
 }
 
-impl Latency {
+impl LatencyHistograms {
     /// Returns the histogram for a method's calls, if they are reads or writes.
     pub(super) fn of(&self, path: &str) -> Option<Histogram> {
         let kind = match path {
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn only_reads_and_writes_are_timed_separately() {
-        let latency = Latency::default();
+        let latency = LatencyHistograms::default();
         for (path, us) in [
             ("/etcdserverpb.KV/Range", 30),
             ("/etcdserverpb.KV/Put", 2_000),

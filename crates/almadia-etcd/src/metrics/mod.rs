@@ -12,19 +12,19 @@ mod requests;
 mod slow;
 mod versions;
 
-pub(crate) use bounds::Bounds;
-pub(crate) use calls::Method;
+pub(crate) use bounds::LimitMetrics;
+pub(crate) use calls::MethodMetrics;
 pub(crate) use latency::BucketCounts;
 pub(crate) use slow::SlowCounters;
 
 use almadia_metrics::{Counter, MetricsWriter, Source, metrics};
-use calls::Calls;
-use probes::Probes;
+use calls::GrpcCallMetrics;
+use probes::ProbeMetrics;
 use std::fmt;
 use std::sync::Arc;
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
-use versions::Versions;
+use versions::ClientVersionMetrics;
 
 /// Metric sources outside the API layer.
 #[derive(Clone, Default)]
@@ -39,10 +39,10 @@ impl fmt::Debug for Sources {
 metrics! {
     /// All metrics of the API layer.
     pub(crate) struct Metrics {
-        calls: Calls;
-        versions: Versions;
-        pub(crate) bounds: Bounds;
-        pub(crate) probes: Probes;
+        calls: GrpcCallMetrics;
+        versions: ClientVersionMetrics;
+        pub(crate) bounds: LimitMetrics;
+        pub(crate) probes: ProbeMetrics;
         pub(crate) slow: SlowCounters;
         pub(crate) renewed: Counter
             => "etcd_debugging_lease_renewed_total", "Total number of lease renewals requested through this member.";
@@ -53,20 +53,20 @@ metrics! {
 
 impl Metrics {
     /// Counts the start of a call. Unknown paths are ignored, because clients could otherwise create unbounded labels.
-    pub(crate) fn begin(&self, path: &str) -> Option<&Method> {
+    pub(crate) fn begin(&self, path: &str) -> Option<&MethodMetrics> {
         let method = self.calls.find(path)?;
         method.begin();
         Some(method)
     }
 
     /// Returns the method with this path.
-    pub(crate) fn method(&self, path: &str) -> Option<&Method> {
+    pub(crate) fn method(&self, path: &str) -> Option<&MethodMetrics> {
         self.calls.find(path)
     }
 
     /// Returns the numbers of successful and failed calls to the method at `path`.
     pub(crate) fn handled(&self, path: &str) -> (u64, u64) {
-        self.calls.find(path).map_or((0, 0), Method::handled)
+        self.calls.find(path).map_or((0, 0), MethodMetrics::handled)
     }
 
     /// Returns the read and write latency histograms.

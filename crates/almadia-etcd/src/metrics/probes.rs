@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 metrics! {
     /// Health check and backup metrics. Clones share state.
     #[derive(Clone, Debug)]
-    pub(crate) struct Probes {
+    pub(crate) struct ProbeMetrics {
         healthy: Counter
             => "etcd_server_health_success", "The total number of successful health checks";
         unhealthy: Counter
@@ -26,7 +26,7 @@ metrics! {
     }
 }
 
-impl Probes {
+impl ProbeMetrics {
     /// Counts a `/health` response.
     pub(crate) fn note_health(&self, is_healthy: bool) {
         if is_healthy {
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn failure_is_reported_once_until_check_recovers() {
-        let probes = Probes::default();
+        let probes = ProbeMetrics::default();
         let begins = [false, false, true, true, false, false]
             .map(|is_right| probes.note_check("readyz", "disk", is_right));
         assert_eq!(begins, [true, false, false, false, true, false]);
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn health_checks_and_backups_are_recorded() {
-        let probes = Probes::default();
+        let probes = ProbeMetrics::default();
         probes.note_health(true);
         probes.note_health(false);
         probes.note_health(false);

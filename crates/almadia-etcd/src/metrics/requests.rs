@@ -14,7 +14,7 @@ const READONLY_TXN: &str = "ReadonlyTxn";
 metrics! {
     /// Request duration histograms. Clones share state.
     #[derive(Clone)]
-    pub(super) struct Requests {
+    pub(super) struct RequestDurations {
         all: Family<Histogram> = Family::new(&["success", "type"], Histogram::of_disk)
             => "etcd_server_request_duration_seconds", "Response latency distribution in seconds for each type.";
         ranges: Family<Histogram> = Family::new(&["success"], Histogram::of_requests)
@@ -30,14 +30,14 @@ metrics! {
 
 /// The duration histograms of one method.
 pub(super) struct MethodDurations {
-    families: Requests,
+    families: RequestDurations,
     kind: &'static str,
     /// Histograms for failures and successes, created on first use.
     took: [OnceLock<Histogram>; 2],
     read: [OnceLock<Histogram>; 2],
 }
 
-impl Requests {
+impl RequestDurations {
     /// Returns the histogram of a method that etcd times separately, whatever its result.
     pub(super) fn apart(&self, path: &str) -> Option<Histogram> {
         match path {
@@ -120,7 +120,7 @@ mod tests {
     /// The type labels match etcd's. Read time starts after the read barrier.
     #[tokio::test(start_paused = true)]
     async fn requests_are_labelled_by_type_and_outcome() {
-        let requests = Requests::default();
+        let requests = RequestDurations::default();
         let begun = Instant::now();
         let (_, trace) = followed(async {
             tokio::time::advance(Duration::from_secs(2)).await;

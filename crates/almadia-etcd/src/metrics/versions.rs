@@ -20,34 +20,34 @@ metrics! {
 }
 
 /// Call counters by client API version.
-pub(super) struct Versions {
+pub(super) struct ClientVersionMetrics {
     metrics: VersionMetrics,
-    unknown: Counters,
+    unknown: VersionCounters,
     /// Counters for the versions that exceed the limits.
-    other: Counters,
+    other: VersionCounters,
     /// Counters per version, in order of first appearance.
-    met: [OnceLock<(String, Counters)>; VERSIONS_MAX],
+    met: [OnceLock<(String, VersionCounters)>; VERSIONS_MAX],
 }
 
 /// The unary and stream call counters of one version.
-struct Counters {
+struct VersionCounters {
     unary: Counter,
     stream: Counter,
 }
 
-impl Default for Versions {
+impl Default for ClientVersionMetrics {
     fn default() -> Self {
         let metrics = VersionMetrics::default();
         Self {
-            unknown: Counters::of(&metrics, "unknown"),
-            other: Counters::of(&metrics, "other"),
+            unknown: VersionCounters::of(&metrics, "unknown"),
+            other: VersionCounters::of(&metrics, "other"),
             met: [const { OnceLock::new() }; VERSIONS_MAX],
             metrics,
         }
     }
 }
 
-impl Versions {
+impl ClientVersionMetrics {
     pub(super) fn write(&self, writer: &mut MetricsWriter) {
         self.metrics.write(writer, &[]);
     }
@@ -73,13 +73,13 @@ impl Versions {
         Ok(())
     }
 
-    fn counters(&self, version: &str) -> &Counters {
+    fn counters(&self, version: &str) -> &VersionCounters {
         if version.is_empty() || version.len() > VERSION_BYTES_MAX {
             return &self.other;
         }
         for slot in &self.met {
             let (text, counters) =
-                slot.get_or_init(|| (version.to_owned(), Counters::of(&self.metrics, version)));
+                slot.get_or_init(|| (version.to_owned(), VersionCounters::of(&self.metrics, version)));
             if text == version {
                 return counters;
             }
@@ -88,7 +88,7 @@ impl Versions {
     }
 }
 
-impl Counters {
+impl VersionCounters {
     fn of(metrics: &VersionMetrics, version: &str) -> Self {
         Self {
             unary: metrics.calls.with(&[version, "unary"]),
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn version_labels_are_bounded_and_must_be_utf8() {
-        let versions = Versions::default();
+        let versions = ClientVersionMetrics::default();
         for _ in 0..2 {
             versions.note(&headers(b"3.5.30"), false).unwrap();
         }

@@ -3,7 +3,7 @@
 //! Used by `almadia log`, `slow`, `status`, `migrate` and `fault`.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, MethodResponse, Shared};
+use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::proto::almadia_v1 as pb;
 use crate::services::faults;
 use crate::slow::{SlowRequest, in_words, request_trace};
@@ -21,7 +21,7 @@ use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -43,7 +43,7 @@ pub(crate) async fn serve<B: Backend>(
 
 /// Returns a page of this member's log. Entries after the commit index may still change.
 pub(crate) async fn log<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::LogRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::LogResponse>>, Status> {
@@ -70,7 +70,7 @@ pub(crate) async fn log<B: Backend>(
 
 /// Returns the leader's view of the cluster. Requires permission to list the members.
 pub(crate) async fn cluster<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::ClusterRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::ClusterResponse>>, Status> {
@@ -98,7 +98,7 @@ pub(crate) async fn cluster<B: Backend>(
 
 /// Returns this member's recent slow requests and their counts by cause.
 pub(crate) async fn slow<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::SlowRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::SlowResponse>>, Status> {
@@ -119,7 +119,7 @@ pub(crate) async fn slow<B: Backend>(
 
 /// Proposes a step of an import.
 async fn import<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::ImportRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::ImportResponse>>, Status> {
@@ -162,7 +162,7 @@ async fn import<B: Backend>(
 }
 
 async fn report_backup<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     result: pb::ReportBackupRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::ReportBackupResponse>>, Status> {

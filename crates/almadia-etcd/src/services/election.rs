@@ -4,11 +4,11 @@
 //! Elections use the same queue as locks ([`crate::services::lock::queue`]).
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, GuardedWatches, MethodResponse, Shared, WriteError};
+use crate::context::{Call, Caller, GuardedWatches, MethodResponse, ServiceContext, WriteError};
 use crate::error::ApiError;
 use crate::messages::encode::RangeReply;
 use crate::proto::{etcdserverpb, v3electionpb as pb};
-use crate::services::lock::queue::{Queue, QueuePosition, created_at, step, uncoded};
+use crate::services::lock::queue::{LockQueue, QueuePosition, created_at, step, uncoded};
 use crate::slow::request_trace;
 use crate::transport::stream;
 use crate::transport::wire::ProstResponse;
@@ -27,7 +27,7 @@ const PROCLAMATIONS_MAX: usize = 16;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -44,12 +44,12 @@ pub(crate) async fn serve<B: Backend>(
 
 /// Waits until the caller's lease is the leader. If the caller cancels first, its key is deleted.
 async fn campaign<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::CampaignRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::CampaignResponse>>, Status> {
     request_trace::waits();
-    let queue = Queue::new(shared, caller, &request.name);
+    let queue = LockQueue::new(shared, caller, &request.name);
     let (give, take) = oneshot::channel();
     tokio::spawn(stand(queue, request, give));
     let won = take
@@ -61,7 +61,7 @@ async fn campaign<B: Backend>(
 
 /// Runs the campaign. It outlives a cancelled call, because it must delete the key that it created.
 async fn stand<B: Backend>(
-    queue: Queue<B>,
+    queue: LockQueue<B>,
     request: pb::CampaignRequest,
     mut give: oneshot::Sender<Result<pb::CampaignResponse, WriteError>>,
 ) {
@@ -90,7 +90,11 @@ async fn stand<B: Backend>(
     }
 }
 
-async fn win<B: Backend>(queue: &Queue<B>, place: &QueuePosition, value: &Bytes) -> Result<(), WriteError> {
+async fn win<B: Backend>(
+    queue: &LockQueue<B>,
+    place: &QueuePosition,
+    value: &Bytes,
+) -> Result<(), WriteError> {
     if place.found.as_ref().is_some_and(|found| found != value) {
         set(queue, &place.key, place.created, place.lease, value).await?;
     }
@@ -105,7 +109,7 @@ async fn win<B: Backend>(queue: &Queue<B>, place: &QueuePosition, value: &Bytes)
 
 /// Updates a leader's value.
 async fn set<B: Backend>(
-    queue: &Queue<B>,
+    queue: &LockQueue<B>,
     key: &Bytes,
     created: i64,
     lease: i64,
@@ -131,12 +135,12 @@ async fn set<B: Backend>(
 
 /// Sets the value if the caller is the leader.
 async fn proclaim<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::ProclaimRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::ProclaimResponse>>, Status> {
     let leader = request.leader.ok_or_else(|| uncoded(ApiError::LeaderMissing))?;
-    let queue = Queue::new(shared, caller, &leader.name);
+    let queue = LockQueue::new(shared, caller, &leader.name);
     let set = async {
         let lease = queue.session(leader.lease).await?;
         set(&queue, &leader.key, leader.rev, lease, &request.value).await
@@ -149,11 +153,11 @@ async fn proclaim<B: Backend>(
 
 /// Returns the current leader.
 async fn leader<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::LeaderRequest,
 ) -> Result<MethodResponse<RangeReply>, Status> {
-    let queue = Queue::new(shared, caller, &request.name);
+    let queue = LockQueue::new(shared, caller, &request.name);
     let (first, header) = queue.first().await.map_err(uncoded)?;
     let first = first.ok_or_else(|| uncoded(ApiError::ElectionNoLeader))?;
     Ok(MethodResponse::unlogged(told(header, first)))
@@ -161,12 +165,12 @@ async fn leader<B: Backend>(
 
 /// Gives up leadership. Has no effect if the caller is no longer the leader.
 async fn resign<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::ResignRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::ResignResponse>>, Status> {
     let leader = request.leader.ok_or_else(|| uncoded(ApiError::LeaderMissing))?;
-    let queue = Queue::new(shared, caller, &leader.name);
+    let queue = LockQueue::new(shared, caller, &leader.name);
     let header = queue.leave(&leader.key, leader.rev).await.map_err(uncoded)?;
     Ok(MethodResponse::unlogged(ProstResponse(pb::ResignResponse {
         header: Some(header),
@@ -174,7 +178,7 @@ async fn resign<B: Backend>(
 }
 
 /// Streams every change of the leader or its value.
-async fn observe<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body> {
+async fn observe<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
     let caller = call.caller();
     let wants_leader = call.wants_leader();
     if let Some(error) = shared.refuses_streams() {
@@ -185,8 +189,8 @@ async fn observe<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Bo
         Err(status) => return status.into_http(),
     };
     let (give, answers) = mpsc::channel(PROCLAMATIONS_MAX);
-    let observer = Observer {
-        queue: Queue::new(shared, caller, &request.name),
+    let observer = ElectionObserver {
+        queue: LockQueue::new(shared, caller, &request.name),
         give: give.clone(),
     };
     let cut = shared.cut(wants_leader);
@@ -201,12 +205,12 @@ async fn observe<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Bo
     stream::respond(stream::ChannelStream(answers))
 }
 
-struct Observer<B> {
-    queue: Queue<B>,
+struct ElectionObserver<B> {
+    queue: LockQueue<B>,
     give: mpsc::Sender<Result<RangeReply, Status>>,
 }
 
-impl<B: Backend> Observer<B> {
+impl<B: Backend> ElectionObserver<B> {
     /// Runs until an error occurs.
     async fn run(&self) -> Result<std::convert::Infallible, ApiError> {
         loop {

@@ -4,7 +4,7 @@
 //! binary's [`FaultSwitch`] injects the faults.
 
 use crate::backend::{Backend, FaultSwitch, IsolatedPeers};
-use crate::context::{Caller, MethodResponse, RootPermit, Shared};
+use crate::context::{Caller, MethodResponse, RootPermit, ServiceContext};
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::ProstResponse;
 use almadia_command::MemberId;
@@ -28,7 +28,7 @@ type FaultsResult = Result<MethodResponse<ProstResponse<pb::FaultsResponse>>, St
 
 /// Isolates this member from its peers.
 pub(crate) async fn isolate<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::IsolateRequest,
 ) -> FaultsResult {
@@ -70,7 +70,7 @@ pub(crate) async fn isolate<B: Backend>(
 
 /// Reverts [`isolate`].
 pub(crate) async fn heal<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::HealRequest,
 ) -> FaultsResult {
@@ -81,7 +81,7 @@ pub(crate) async fn heal<B: Backend>(
 
 /// Returns the state of fault injection. Requires root, because it lists the member's peers.
 pub(crate) async fn faults<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::FaultsRequest,
 ) -> FaultsResult {
@@ -91,7 +91,7 @@ pub(crate) async fn faults<B: Backend>(
 
 /// Kills this member's process.
 pub(crate) async fn crash<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::CrashRequest,
 ) -> FaultsResult {
@@ -101,7 +101,10 @@ pub(crate) async fn crash<B: Backend>(
 }
 
 /// Returns the fault injector, or an error if fault injection is disabled.
-fn switch<'a, B: Backend>(shared: &'a Shared<B>, root: &RootPermit) -> Result<&'a dyn FaultSwitch, Status> {
+fn switch<'a, B: Backend>(
+    shared: &'a ServiceContext<B>,
+    root: &RootPermit,
+) -> Result<&'a dyn FaultSwitch, Status> {
     shared.fault_switch(root).ok_or_else(|| {
         Status::failed_precondition(
             "fault injection is not enabled on this member; start it with --enable-fault-injection (do not use it in production)",
@@ -110,7 +113,7 @@ fn switch<'a, B: Backend>(shared: &'a Shared<B>, root: &RootPermit) -> Result<&'
 }
 
 fn answer<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     root: &RootPermit,
 ) -> MethodResponse<ProstResponse<pb::FaultsResponse>> {
     let member = shared.backend.status(root.permit());

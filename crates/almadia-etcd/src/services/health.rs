@@ -3,7 +3,7 @@
 //! The empty service name, the only one in etcd, requires a leader and a working disk. `liveness` requires neither.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, MethodResponse, Shared};
+use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::grpc_health_v1 as pb;
 use crate::transport::stream;
@@ -27,7 +27,7 @@ const LIVENESS: &str = "liveness";
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -39,7 +39,7 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 async fn check<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     _caller: Caller,
     request: pb::HealthCheckRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::HealthCheckResponse>>, Status> {
@@ -49,7 +49,7 @@ async fn check<B: Backend>(
     }
 }
 
-async fn watch<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body> {
+async fn watch<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
     let request: pb::HealthCheckRequest = match call.message(shared).await {
         Ok(request) => request,
         Err(status) => return status.into_http(),
@@ -66,7 +66,7 @@ async fn watch<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body
     })
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     fn serving(&self, service: &str) -> ServingStatus {
         match service {
             "" if self.backend.awaits_vote() => ServingStatus::NotServing,
@@ -86,7 +86,7 @@ fn told(status: ServingStatus) -> ProstResponse<pb::HealthCheckResponse> {
 
 /// Sends the current state, and then each change.
 struct HealthWatch<B> {
-    shared: Arc<Shared<B>>,
+    shared: Arc<ServiceContext<B>>,
     service: String,
     last: Option<ServingStatus>,
     looks: Interval,

@@ -1,7 +1,9 @@
 //! Serves the KV service: reads from a view, writes through the log.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, MethodResponse, ReadRequest, Reads, Shared, read_freshness};
+use crate::context::{
+    Call, Caller, MethodResponse, ReadEstimate, ReadRequest, ServiceContext, read_freshness,
+};
 use crate::error::ApiError;
 use crate::messages::check;
 use crate::messages::encode::{DeleteRangeReply, KeysOnlyFlags, PutReply, RangeReply, TxnReply};
@@ -24,7 +26,7 @@ use tonic::codegen::http::Response;
 /// Dispatches a call. Each method's future is boxed separately, so that a get does not pay for the size of a
 /// transaction's future.
 pub(crate) fn serve<'a, B: Backend>(
-    shared: &'a Arc<Shared<B>>,
+    shared: &'a Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> BoxFuture<'a, Option<Response<Body>>> {
@@ -42,7 +44,7 @@ pub(crate) fn serve<'a, B: Backend>(
 
 /// Reads the keys of a range.
 pub(crate) async fn range<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::RangeRequest,
 ) -> Result<MethodResponse<RangeReply>, Status> {
@@ -79,7 +81,7 @@ pub(crate) async fn range<B: Backend>(
 
 /// Stores a value.
 pub(crate) async fn put<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::PutRequest,
 ) -> Result<MethodResponse<PutReply>, Status> {
@@ -105,7 +107,7 @@ pub(crate) async fn put<B: Backend>(
 
 /// Removes the keys of a range.
 pub(crate) async fn delete_range<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::DeleteRangeRequest,
 ) -> Result<MethodResponse<DeleteRangeReply>, Status> {
@@ -114,7 +116,7 @@ pub(crate) async fn delete_range<B: Backend>(
     let len = request.encoded_len();
     let noted = shared.note_write(&caller, request.key.clone(), len);
     let removal = translate::delete_range(request);
-    let reads = Reads::of_removal(shared, &removal);
+    let reads = ReadEstimate::of_removal(shared, &removal);
     let permit = reads.permit_for_change(shared, &caller).await?;
     let written = shared
         .write_keys(&caller, Kind::DeleteRange(removal), len)
@@ -137,7 +139,7 @@ pub(crate) async fn delete_range<B: Backend>(
 
 /// Evaluates compares and executes one of two lists of operations.
 pub(crate) async fn txn<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::TxnRequest,
 ) -> Result<MethodResponse<TxnReply>, Status> {
@@ -169,7 +171,7 @@ pub(crate) async fn txn<B: Backend>(
         return Ok(MethodResponse::unlogged(reply));
     }
     let noted = shared.note_write(&caller, key_of(&txn), len);
-    let reads = Reads::of_writing_txn(shared, &txn)?;
+    let reads = ReadEstimate::of_writing_txn(shared, &txn)?;
     let permit = reads.permit_for_change(shared, &caller).await?;
     let written = shared.write_keys(&caller, Kind::Txn(txn), len).await?;
     noted.answered(0);
@@ -190,7 +192,7 @@ pub(crate) async fn txn<B: Backend>(
 
 /// Compacts the history up to a revision.
 pub(crate) async fn compact<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::CompactionRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::CompactionResponse>>, Status> {

@@ -5,9 +5,9 @@
 use crate::backend::{Backend, LeaderRequestError, TimeLeft};
 use crate::context::Caller;
 use crate::context::WriteResult;
-use crate::context::{Call, MethodResponse, Shared};
+use crate::context::{Call, MethodResponse, ServiceContext};
 use crate::error::ApiError;
-use crate::messages::encode::{Item, List, ListMessage};
+use crate::messages::encode::{ListMessage, RepeatedElement, RepeatedField};
 use crate::messages::encode::{message_len, number_len, put_message, put_number};
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
@@ -41,7 +41,7 @@ const RENEWALS_MAX: usize = 256;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -61,7 +61,7 @@ pub(crate) async fn serve<B: Backend>(
 
 /// Grants a lease; chooses a random ID if the client gives none.
 pub(crate) async fn grant<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::LeaseGrantRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::LeaseGrantResponse>>, Status> {
@@ -90,7 +90,7 @@ pub(crate) async fn grant<B: Backend>(
 
 /// Grants a lease. Also used by services that create leases internally.
 pub(crate) async fn write_grant<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: &Caller,
     request: pb::LeaseGrantRequest,
 ) -> Result<WriteResult, ApiError> {
@@ -120,7 +120,7 @@ pub(crate) async fn write_grant<B: Backend>(
 
 /// Revokes a lease and deletes its keys.
 pub(crate) async fn revoke<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::LeaseRevokeRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::LeaseRevokeResponse>>, Status> {
@@ -143,7 +143,7 @@ pub(crate) async fn revoke<B: Backend>(
 
 /// Returns the remaining time of a lease, and its keys if requested.
 pub(crate) async fn time_to_live<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<MethodResponse<ListMessage<pb::LeaseTimeToLiveResponse, AttachedKey>>, Status> {
@@ -163,7 +163,7 @@ pub(crate) async fn time_to_live<B: Backend>(
         true => attached_keys(shared, &caller, view, lease).await?,
         false => {
             drop(view);
-            (List::of([]), None)
+            (RepeatedField::of([]), None)
         }
     };
     // Queried last, so that the TTL is not stale after a wait for memory.
@@ -181,18 +181,18 @@ pub(crate) async fn time_to_live<B: Backend>(
             keys: Vec::new(),
         },
         // An expired lease has no keys.
-        list: if ttl < 0 { List::of([]) } else { keys },
+        list: if ttl < 0 { RepeatedField::of([]) } else { keys },
         permit,
     }))
 }
 
 /// Copies the keys of a lease, once there is memory for them.
 async fn attached_keys<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: &Caller,
     view: AuthorizedView,
     lease: LeaseId,
-) -> Result<(List<AttachedKey>, Option<ResponsePermit>), ApiError> {
+) -> Result<(RepeatedField<AttachedKey>, Option<ResponsePermit>), ApiError> {
     let count = view.leases().keys_len(lease) as u64;
     let measured = view.clone();
     let measure = move || {
@@ -208,14 +208,14 @@ async fn attached_keys<B: Backend>(
         .wait_with_view(caller, view, RequiredPermission::ReadLease(lease).into(), memory)
         .await?;
     let memory = memory?;
-    let keys = move || List::of(view.leases().key_copies(lease).map(AttachedKey));
+    let keys = move || RepeatedField::of(view.leases().key_copies(lease).map(AttachedKey));
     Ok((shared.budget.build(count, keys).await?, memory))
 }
 
 /// An item of `LeaseTimeToLiveResponse.keys`.
 pub(crate) struct AttachedKey(Vec<u8>);
 
-impl Item for AttachedKey {
+impl RepeatedElement for AttachedKey {
     fn encoded_len(&self) -> usize {
         message_len(self.0.len())
     }
@@ -228,7 +228,7 @@ impl Item for AttachedKey {
 
 /// Returns all leases in expiry order. The caller must have read permission for every attached key.
 pub(crate) async fn leases<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::LeaseLeasesRequest,
 ) -> Result<MethodResponse<ListMessage<pb::LeaseLeasesResponse, LeaseId>>, Status> {
@@ -250,7 +250,7 @@ pub(crate) async fn leases<B: Backend>(
     };
     let leases = shared.in_time(leases).await?;
     Ok(MethodResponse::unlogged(ListMessage {
-        list: shared.budget.build(count, || List::of(leases)).await?,
+        list: shared.budget.build(count, || RepeatedField::of(leases)).await?,
         message: pb::LeaseLeasesResponse {
             header: Some(shared.current_header()),
             leases: Vec::new(),
@@ -260,7 +260,7 @@ pub(crate) async fn leases<B: Backend>(
 }
 
 /// Encodes an element of `LeaseLeasesResponse.leases`: a `LeaseStatus` that contains only the ID.
-impl Item for LeaseId {
+impl RepeatedElement for LeaseId {
     fn encoded_len(&self) -> usize {
         message_len(number_len(self.get()))
     }
@@ -271,7 +271,7 @@ impl Item for LeaseId {
     }
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// Awaits the leader's response within the request timeout.
     async fn in_time<T>(&self, answer: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
         let answer = tokio::time::timeout(self.config.request_timeout, answer);
@@ -280,7 +280,7 @@ impl<B: Backend> Shared<B> {
             .unwrap_or(Err(ApiError::TimedOut))
     }
 
-    /// Non-blocking fast path of [`Shared::renew`], used if this member can renew locally and auth is disabled.
+    /// Non-blocking fast path of [`ServiceContext::renew`], used if this member can renew locally and auth is disabled.
     fn renew_at_once(&self, lease: i64) -> Option<pb::LeaseKeepAliveResponse> {
         let view = self.authorize_if_open()?;
         let ttl = self.backend.renew_lease_at_once(view.permit(), LeaseId(lease))?;
@@ -341,7 +341,7 @@ impl From<LeaderRequestError> for ApiError {
 }
 
 /// Renews leases on a stream; responds in the order of the requests.
-fn keep_alive<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body> {
+fn keep_alive<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
     let caller = Arc::new(call.caller());
     let wants_leader = call.wants_leader();
     if let Some(error) = shared.refuses_streams() {
@@ -371,7 +371,7 @@ enum Renewal {
 /// A keep-alive stream, polled for its next response. It spawns no task, because a task switch would cost more than the
 /// renewal itself.
 struct KeepAliveStream<B> {
-    shared: Arc<Shared<B>>,
+    shared: Arc<ServiceContext<B>>,
     caller: Arc<Caller>,
     /// `None` once the client has closed its side.
     messages: Option<Messages<pb::LeaseKeepAliveRequest>>,

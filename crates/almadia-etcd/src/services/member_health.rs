@@ -1,7 +1,7 @@
 //! Serves Almadia's MemberHealth service, which `almadia status` calls.
 
 use crate::backend::{Backend, Health};
-use crate::context::{Call, Caller, MethodResponse, Shared};
+use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::ProstResponse;
 use almadia_member::access::Freshness;
@@ -14,7 +14,7 @@ use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -26,7 +26,7 @@ pub(crate) async fn serve<B: Backend>(
 
 /// Returns this member's health. Like etcd's Status, it is available to every user.
 async fn get<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::MemberHealthRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MemberHealthResponse>>, Status> {

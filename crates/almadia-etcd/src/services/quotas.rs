@@ -1,7 +1,7 @@
 //! Serves Almadia's Quotas service: sets, deletes and lists quotas, for root only.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, MethodResponse, Shared};
+use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::messages::translate;
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::ProstResponse;
@@ -17,7 +17,7 @@ use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -31,7 +31,7 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 async fn set<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::QuotaSetRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::QuotaSetResponse>>, Status> {
@@ -59,7 +59,7 @@ async fn set<B: Backend>(
 }
 
 async fn delete<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::QuotaDeleteRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::QuotaDeleteResponse>>, Status> {
@@ -86,7 +86,7 @@ async fn delete<B: Backend>(
 
 /// Returns all quotas with their usage. The read is linearizable, because clients change a quota based on it.
 pub(crate) async fn list<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::QuotaListRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::QuotaListResponse>>, Status> {

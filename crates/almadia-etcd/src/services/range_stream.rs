@@ -5,11 +5,11 @@
 //! the budget for large responses.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, ReadRequest, Shared, read_freshness};
+use crate::context::{Call, Caller, ReadRequest, ServiceContext, read_freshness};
 use crate::error::ApiError;
 use crate::messages::check;
 use crate::messages::encode::{
-    Segments, header_len, message_len, put_header, put_message, put_range, range_len,
+    SegmentBuilder, header_len, message_len, put_header, put_message, put_range, range_len,
 };
 use crate::messages::translate;
 use crate::proto::etcdserverpb::{self as pb, ResponseHeader};
@@ -43,7 +43,7 @@ const KEYS_MAX: i64 = SMALL_KEYS_MAX as i64;
 const LOADED_BYTES_MAX: u64 = 256 * 1024;
 
 /// Serves a RangeStream call.
-pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body> {
+pub(crate) async fn serve<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
     let caller = call.caller();
     let begun = async {
         let request: pb::RangeRequest = call.message(shared).await?;
@@ -138,7 +138,7 @@ struct SortedResults {
 impl SortedResults {
     /// Reads all results. Also returns the view that was used, which is refreshed after a long wait.
     async fn read<B: Backend>(
-        shared: &Shared<B>,
+        shared: &ServiceContext<B>,
         caller: &Caller,
         view: AuthorizedView,
         range: &Range,
@@ -172,7 +172,7 @@ impl SortedResults {
 
 /// The state of an in-progress RangeStream call.
 struct RangeChunks<B> {
-    shared: Arc<Shared<B>>,
+    shared: Arc<ServiceContext<B>>,
     permit: Permit,
     /// The client and the key that `almadia top` attributes the chunks to.
     caller: Caller,
@@ -318,7 +318,7 @@ impl EncodeResponse for RangeChunk {
     }
 
     fn into_segments(self) -> VecDeque<Segment> {
-        let mut segments = Segments::default();
+        let mut segments = SegmentBuilder::default();
         put_message(1, self.content_len(), &mut segments.bytes);
         if let Some(header) = &self.header {
             put_header(header, &mut segments.bytes);

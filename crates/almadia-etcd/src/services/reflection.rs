@@ -3,7 +3,7 @@
 //! The descriptors are compiled into the binary.
 
 use crate::backend::Backend;
-use crate::context::{Call, Shared};
+use crate::context::{Call, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::grpc_reflection_v1 as pb;
 use crate::transport::wire::ProstResponse;
@@ -27,27 +27,27 @@ pub(crate) fn files() -> impl Iterator<Item = &'static [u8]> {
 
 /// Dispatches a call; returns `None` for an unknown method. `v1alpha` uses the same messages.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
     if method != "ServerReflectionInfo" {
         return None;
     }
-    Some(stream::respond(Session {
+    Some(stream::respond(ReflectionSession {
         questions: call.messages(shared),
         cut: shared.cut(false),
         is_over: false,
     }))
 }
 
-struct Session {
+struct ReflectionSession {
     questions: Messages<pb::ServerReflectionRequest>,
     cut: Pin<Box<dyn Future<Output = ApiError> + Send>>,
     is_over: bool,
 }
 
-impl Stream for Session {
+impl Stream for ReflectionSession {
     type Item = Result<ProstResponse<pb::ServerReflectionResponse>, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

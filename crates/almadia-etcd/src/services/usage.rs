@@ -3,7 +3,7 @@
 //! Both methods show the key names of all users, so they require root.
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, MethodResponse, Shared, read_freshness};
+use crate::context::{Call, Caller, MethodResponse, ServiceContext, read_freshness};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::ProstResponse;
@@ -25,7 +25,7 @@ const ROWS_MAX: usize = 100_000;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -39,7 +39,7 @@ pub(crate) async fn serve<B: Backend>(
 
 /// Returns key counts and sizes by prefix. A member without a leader reports its own state.
 pub(crate) async fn disk_usage<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::DiskUsageRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::DiskUsageResponse>>, Status> {
@@ -75,7 +75,7 @@ pub(crate) async fn disk_usage<B: Backend>(
 
 /// Returns the busiest prefixes, keys and clients of this member in the last few seconds.
 pub(crate) async fn top<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::TopRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::TopResponse>>, Status> {

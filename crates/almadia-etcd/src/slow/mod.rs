@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime};
-use summary::{LogDetails, Summarizer};
+use summary::{LogDetails, SlowLogSummarizer};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
@@ -59,7 +59,7 @@ pub(crate) struct SlowLog {
     threshold: Option<Duration>,
     counters: SlowCounters,
     writes: AtomicU64,
-    summarizer: Summarizer,
+    summarizer: SlowLogSummarizer,
     recent: Mutex<VecDeque<SlowRequest>>,
 }
 
@@ -70,7 +70,7 @@ impl SlowLog {
             threshold,
             counters,
             writes: AtomicU64::new(0),
-            summarizer: Summarizer::default(),
+            summarizer: SlowLogSummarizer::default(),
             recent: Mutex::default(),
         }
     }

@@ -62,7 +62,7 @@ pub(crate) struct LocalDurations {
 
 /// The part of a [`RequestTrace`] that spans are built from. It omits the key, which shares its memory with the value.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct TraceSnapshot {
     pub(crate) index: Option<LogIndex>,
     pub(crate) confirmed: Option<(Instant, Instant)>,
     pub(crate) spent: LocalDurations,
@@ -70,8 +70,8 @@ pub(crate) struct Progress {
 }
 
 /// Returns the progress of the current request so far.
-pub(crate) fn progress() -> Progress {
-    let read = |trace: &RequestTrace| Progress {
+pub(crate) fn progress() -> TraceSnapshot {
+    let read = |trace: &RequestTrace| TraceSnapshot {
         index: trace.index,
         confirmed: trace.confirmed,
         spent: trace.spent,

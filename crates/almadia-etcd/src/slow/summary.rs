@@ -13,17 +13,17 @@ const PERIOD: Duration = Duration::from_secs(30);
 
 /// Aggregates slow requests by cause between log messages. Clones share state.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Summarizer(Arc<Mutex<BTreeMap<Part, Cause>>>);
+pub(super) struct SlowLogSummarizer(Arc<Mutex<BTreeMap<Part, CauseState>>>);
 
 #[derive(Debug, Default)]
-struct Cause {
+struct CauseState {
     /// Methods already logged in full, so that each method is logged once. Bounded, as only known methods are traced.
     methods: BTreeSet<String>,
-    summary: Summary,
+    summary: SlowRequestSummary,
 }
 
 #[derive(Debug, Default)]
-struct Summary {
+struct SlowRequestSummary {
     count: u64,
     slowest: Duration,
     slowest_method: String,
@@ -38,7 +38,7 @@ pub(super) struct LogDetails {
     pub(super) background: Vec<&'static str>,
 }
 
-impl Summarizer {
+impl SlowLogSummarizer {
     pub(super) fn log(&self, request: &SlowRequest, details: &LogDetails) {
         let cause = request.parts.longest();
         // A response that is dropped outside a runtime belongs to a process that is ending.
@@ -77,7 +77,7 @@ impl Summarizer {
     }
 
     /// Returns and resets the summary for the period. Removes the cause if it had no requests.
-    fn end_period(&self, cause: Part) -> Option<Summary> {
+    fn end_period(&self, cause: Part) -> Option<SlowRequestSummary> {
         let mut causes = self.causes();
         let summary = std::mem::take(&mut causes.get_mut(cause)?.summary);
         if summary.count == 0 {
@@ -87,12 +87,12 @@ impl Summarizer {
         Some(summary)
     }
 
-    fn causes(&self) -> MutexGuard<'_, BTreeMap<Part, Cause>> {
+    fn causes(&self) -> MutexGuard<'_, BTreeMap<Part, CauseState>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Summary {
+impl SlowRequestSummary {
     fn add(&mut self, request: &SlowRequest) {
         self.count += 1;
         if request.took >= self.slowest {
@@ -140,9 +140,9 @@ mod tests {
 
     /// Collects each event as one line.
     #[derive(Clone, Default)]
-    struct Lines(Arc<Mutex<Vec<String>>>);
+    struct CapturedLog(Arc<Mutex<Vec<String>>>);
 
-    impl tracing::Subscriber for Lines {
+    impl tracing::Subscriber for CapturedLog {
         fn enabled(&self, _: &Metadata<'_>) -> bool {
             true
         }
@@ -165,7 +165,7 @@ mod tests {
         fn exit(&self, _: &Id) {}
     }
 
-    impl Lines {
+    impl CapturedLog {
         /// Asserts that exactly one line was logged since the last call, and that it contains these substrings.
         #[track_caller]
         fn expect_one(&self, parts: &[&str]) {
@@ -177,9 +177,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_method_and_cause_is_logged_once_and_then_summarized() {
-        let lines = Lines::default();
+        let lines = CapturedLog::default();
         let _guard = tracing::subscriber::set_default(lines.clone());
-        let summarizer = Summarizer::default();
+        let summarizer = SlowLogSummarizer::default();
         let details = LogDetails {
             forward: Duration::from_millis(7),
             background: vec!["snapshot", "scrub"],

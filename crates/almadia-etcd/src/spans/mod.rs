@@ -8,7 +8,7 @@ mod recording;
 mod tree;
 
 pub(crate) use operation::describe;
-pub(crate) use recording::{Observer, Recording};
+pub(crate) use recording::{RequestObserver, SpanRecorder};
 
 use std::borrow::Cow;
 use std::fmt::Debug;

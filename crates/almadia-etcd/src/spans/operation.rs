@@ -11,12 +11,12 @@ use std::cell::Cell;
 
 tokio::task_local! {
     /// Set only while a sampled request is polled.
-    static DESCRIBED: Cell<Option<Operation>>;
+    static DESCRIBED: Cell<Option<OperationSpan>>;
 }
 
 /// The name and attributes of the span that etcd creates for a request, as a child of the gRPC call's span.
 #[derive(Debug)]
-pub(super) struct Operation {
+pub(super) struct OperationSpan {
     pub(super) name: &'static str,
     pub(super) attributes: Vec<(&'static str, AttributeValue)>,
 }
@@ -25,15 +25,15 @@ pub(super) struct Operation {
 #[inline]
 pub(crate) fn describe(request: &dyn Any) {
     // An error means that the call is not sampled.
-    let _ = DESCRIBED.try_with(|described| described.set(Operation::of(request)));
+    let _ = DESCRIBED.try_with(|described| described.set(OperationSpan::of(request)));
 }
 
 /// Runs `poll`, and returns the operation that it passed to [`describe`], if any.
-pub(super) fn capture<T>(poll: impl FnOnce() -> T) -> (T, Option<Operation>) {
+pub(super) fn capture<T>(poll: impl FnOnce() -> T) -> (T, Option<OperationSpan>) {
     DESCRIBED.sync_scope(Cell::new(None), || (poll(), DESCRIBED.with(Cell::take)))
 }
 
-impl Operation {
+impl OperationSpan {
     #[cold]
     fn of(request: &dyn Any) -> Option<Self> {
         let (name, attributes) = if let Some(range) = request.downcast_ref() {

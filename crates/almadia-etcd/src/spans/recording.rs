@@ -17,24 +17,24 @@ use tonic::codegen::http::Response;
 /// A tracing hook around a service's request handler.
 ///
 /// `()` is a zero-sized no-op implementation, so tracing adds nothing to the future of an unsampled request.
-pub(crate) trait Observer: Send {
+pub(crate) trait RequestObserver: Send {
     /// The returned future must be polled inside [`request_trace::followed`].
     fn observe<F: Future + Send + Unpin>(self, handling: F) -> impl Future<Output = F::Output> + Send;
 }
 
-impl Observer for () {
+impl RequestObserver for () {
     fn observe<F: Future + Send + Unpin>(self, handling: F) -> impl Future<Output = F::Output> + Send {
         handling
     }
 }
 
 /// A sampled request. Dropping it submits the spans, so a request that its client cancels has spans too.
-pub(crate) struct Recording {
+pub(crate) struct SpanRecorder {
     sink: Option<Box<dyn SpanSink>>,
     call: CallRecord,
 }
 
-impl Observer for &mut Recording {
+impl RequestObserver for &mut SpanRecorder {
     fn observe<F: Future + Send + Unpin>(self, mut handling: F) -> impl Future<Output = F::Output> + Send {
         // Copied after every poll: the trace of a cancelled request is dropped with its future.
         poll_fn(move |context| {
@@ -48,7 +48,7 @@ impl Observer for &mut Recording {
     }
 }
 
-impl Recording {
+impl SpanRecorder {
     /// Starts recording. `method` is the service and the name of the gRPC method.
     pub(crate) fn begin(
         sink: Box<dyn SpanSink>,
@@ -81,7 +81,7 @@ impl Recording {
     }
 }
 
-impl Drop for Recording {
+impl Drop for SpanRecorder {
     fn drop(&mut self) {
         if let Some(sink) = self.sink.take() {
             sink.submit(self.call.take_spans(Instant::now()));
@@ -92,7 +92,7 @@ impl Drop for Recording {
 /// The response body of a sampled request. Records the status from the trailers if the headers had none.
 struct RecordedBody {
     body: Body,
-    recording: Recording,
+    recording: SpanRecorder,
 }
 
 impl http_body::Body for RecordedBody {

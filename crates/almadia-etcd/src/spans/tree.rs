@@ -1,9 +1,9 @@
 //! Builds the spans of a call, its operation and its stages from timestamps.
 
 use super::AttributeValue::{self, Text};
-use super::operation::Operation;
+use super::operation::OperationSpan;
 use super::{Span, bounded_text};
-use crate::slow::request_trace::Progress;
+use crate::slow::request_trace::TraceSnapshot;
 use crate::slow::{WRITE_STAGES, stage_times};
 use almadia_command::MemberId;
 use almadia_member::Stages;
@@ -50,8 +50,8 @@ pub(super) struct CallRecord {
     begun: Instant,
     /// Wall-clock start time. The system clock is read only once, so that a clock step cannot reorder the spans.
     begun_at: SystemTime,
-    pub(super) operation: Option<Operation>,
-    pub(super) progress: Progress,
+    pub(super) operation: Option<OperationSpan>,
+    pub(super) progress: TraceSnapshot,
     /// Stage timestamps of the request's log entry.
     pub(super) stages: Option<Stages>,
     /// When the response was ready, or its stream began.
@@ -69,7 +69,7 @@ impl CallRecord {
             begun: Instant::now(),
             begun_at: SystemTime::now(),
             operation: None,
-            progress: Progress::default(),
+            progress: TraceSnapshot::default(),
             stages: None,
             answered: None,
             status: None,
@@ -82,7 +82,7 @@ impl CallRecord {
         let mut spans = vec![self.call_span(ended)];
         let operation = self.operation.take();
         let has_operation = operation.is_some();
-        if let Some(Operation { name, attributes }) = operation {
+        if let Some(OperationSpan { name, attributes }) = operation {
             let name = match name {
                 "range" if self.is_stream => "range_streaming",
                 name => name,
@@ -166,7 +166,7 @@ mod tests {
 
     fn answered_call(operation: &'static str, answered_ms: u64) -> CallRecord {
         let mut call = CallRecord::begin(("KV", "Call"), false, MemberId(7));
-        call.operation = Some(Operation {
+        call.operation = Some(OperationSpan {
             name: operation,
             attributes: Vec::new(),
         });

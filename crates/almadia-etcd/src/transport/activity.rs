@@ -3,7 +3,7 @@
 //! [`super::idle_timer`] reads it to decide whether the connection has stalled.
 
 use super::client_connection::ClientConnection;
-use super::reset_pause::{LastPause, ResetPause};
+use super::reset_pause::{ResetThrottle, SharedPauseDeadline};
 use almadia_member::ClientId;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -33,8 +33,8 @@ struct Inner {
     /// Number of requests whose headers have been received.
     begun: AtomicU64,
     /// The client's remaining cancellation budget; `None` if unlimited.
-    cancellable: Option<Mutex<Bucket>>,
-    last_pause: LastPause,
+    cancellable: Option<Mutex<CancellationBucket>>,
+    last_pause: SharedPauseDeadline,
     in_flight: InFlightRequests,
     connection: ClientConnection,
     over: OnceLock<CloseReason>,
@@ -58,14 +58,14 @@ pub(crate) enum CloseReason {
 
 /// A token bucket.
 #[derive(Debug)]
-struct Bucket {
+struct CancellationBucket {
     left: f64,
     max: f64,
     per_second: f64,
     since: Instant,
 }
 
-impl Bucket {
+impl CancellationBucket {
     /// Takes a token; returns false if the bucket is empty.
     fn take(&mut self, now: Instant) -> bool {
         let grown = now.saturating_duration_since(self.since).as_secs_f64() * self.per_second;
@@ -91,9 +91,9 @@ pub(super) struct ActivitySnapshot {
 
 impl Activity {
     /// Creates counters that allow `per_second` cancellations per second, plus a `burst`.
-    pub(super) fn limited(per_second: u32, burst: u32, last_pause: LastPause) -> Self {
+    pub(super) fn limited(per_second: u32, burst: u32, last_pause: SharedPauseDeadline) -> Self {
         let max = f64::from(per_second) + f64::from(burst);
-        let bucket = Bucket {
+        let bucket = CancellationBucket {
             left: max,
             max,
             per_second: f64::from(per_second),
@@ -135,8 +135,8 @@ impl Activity {
     }
 
     /// Returns the throttle for stream resets, which is coordinated across connections.
-    pub(super) fn reset_pause(&self) -> ResetPause {
-        ResetPause::new(self.0.last_pause.clone())
+    pub(super) fn reset_pause(&self) -> ResetThrottle {
+        ResetThrottle::new(self.0.last_pause.clone())
     }
 
     /// Records sent bytes.
@@ -250,10 +250,10 @@ pub(crate) fn connection_of(request: &Extensions) -> Option<&ClientConnection> {
 /// Counts the requests in flight on one connection. It is stored in each request's extensions, and a guard is held
 /// while the request is processed.
 #[derive(Clone, Debug, Default)]
-pub struct InFlightRequests(Arc<Counts>);
+pub struct InFlightRequests(Arc<InFlightCounts>);
 
 #[derive(Debug, Default)]
-struct Counts {
+struct InFlightCounts {
     now: AtomicUsize,
     /// Whether requests have overlapped since the flag was last read.
     met: AtomicBool,

@@ -27,12 +27,12 @@ pub(crate) struct TotalBacklog(AtomicU64);
 /// The backlog of one stream.
 #[derive(Debug)]
 pub(crate) struct Backlog {
-    counts: Arc<Counts>,
+    counts: Arc<BacklogState>,
     total_bytes_max: u64,
 }
 
 #[derive(Debug)]
-struct Counts {
+struct BacklogState {
     total: Arc<TotalBacklog>,
     own_bytes: AtomicU64,
     is_waiting: AtomicBool,
@@ -42,7 +42,7 @@ struct Counts {
 /// A frame's bytes, counted until the connection drops them.
 struct CountedFrame {
     bytes: Vec<u8>,
-    counts: Arc<Counts>,
+    counts: Arc<BacklogState>,
     is_in_total: bool,
 }
 
@@ -50,7 +50,7 @@ impl Backlog {
     /// Creates a stream's backlog, with limits from the memory plan.
     pub(crate) fn new(total: Arc<TotalBacklog>, plan: MemoryPlan) -> Self {
         Self {
-            counts: Arc::new(Counts {
+            counts: Arc::new(BacklogState {
                 total,
                 own_bytes: AtomicU64::new(0),
                 is_waiting: AtomicBool::new(false),

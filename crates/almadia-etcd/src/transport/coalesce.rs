@@ -13,8 +13,8 @@
 
 use crate::transport::activity::Activity;
 use crate::transport::request_kind;
-use crate::transport::reset_pause::ResetPause;
-use crate::transport::resets::Resets;
+use crate::transport::reset_pause::ResetThrottle;
+use crate::transport::resets::ResetScanner;
 
 pub use crate::transport::activity::{InFlightRequests, WorkGuard};
 use bytes::BytesMut;
@@ -62,8 +62,8 @@ pub struct Coalesced<IO> {
     activity: Activity,
     /// Number of flushes remaining until the connection is no longer considered busy.
     busy_flushes: u32,
-    resets: Resets,
-    reset_pause: ResetPause,
+    resets: ResetScanner,
+    reset_pause: ResetThrottle,
 }
 
 /// Wakes the connection's task after the runtime has run the tasks that were ready at the time of the flush.
@@ -111,7 +111,7 @@ impl<IO> Coalesced<IO> {
             due: false,
             turn: Arc::default(),
             busy_flushes: 0,
-            resets: Resets::default(),
+            resets: ResetScanner::default(),
             reset_pause: activity.reset_pause(),
             activity,
         }

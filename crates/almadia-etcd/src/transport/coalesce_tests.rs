@@ -4,7 +4,7 @@ use super::*;
 use crate::limits::Limits;
 use crate::metrics::Metrics;
 use crate::transport::activity::PREFACE;
-use crate::transport::connection_table::{ConnectionTable, Pool};
+use crate::transport::connection_table::{ConnectionClass, ConnectionTable};
 use crate::transport::reset_pause::{COUNTED_FOR, PAUSE_MIN, PAUSES_APART, RESETS_AT_ONCE};
 use proptest::prelude::*;
 use std::task::Waker;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// A fake socket with a configurable write capacity and no input.
 #[derive(Debug, Default)]
-struct Socket {
+struct FakeSocket {
     taken: Vec<u8>,
     /// Remaining write capacity in bytes.
     room: usize,
@@ -22,13 +22,13 @@ struct Socket {
     is_shut_down: bool,
 }
 
-impl AsyncRead for Socket {
+impl AsyncRead for FakeSocket {
     fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Poll::Pending
     }
 }
 
-impl AsyncWrite for Socket {
+impl AsyncWrite for FakeSocket {
     fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         assert!(!self.is_shut_down, "nothing is written after the end");
         let count = bytes.len().min(self.room);
@@ -51,12 +51,12 @@ impl AsyncWrite for Socket {
     }
 }
 
-type Transport = Coalesced<Socket>;
+type Transport = Coalesced<FakeSocket>;
 
 fn transport(room: usize) -> Transport {
-    let socket = Socket {
+    let socket = FakeSocket {
         room,
-        ..Socket::default()
+        ..FakeSocket::default()
     };
     Coalesced::new(socket, Activity::default())
 }
@@ -202,7 +202,7 @@ fn large_buffer_is_released() {
 
 /// Operations on a transport.
 #[derive(Clone, Debug)]
-enum Step {
+enum TransportOp {
     Write(usize),
     Flush,
     Turn,
@@ -211,14 +211,14 @@ enum Step {
     End,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = TransportOp> {
     prop_oneof![
-        (1usize..90_000).prop_map(Step::Write),
-        Just(Step::Flush),
-        Just(Step::Turn),
-        (0usize..120_000).prop_map(Step::Room),
-        Just(Step::Begin),
-        Just(Step::End),
+        (1usize..90_000).prop_map(TransportOp::Write),
+        Just(TransportOp::Flush),
+        Just(TransportOp::Turn),
+        (0usize..120_000).prop_map(TransportOp::Room),
+        Just(TransportOp::Begin),
+        Just(TransportOp::End),
     ]
 }
 
@@ -229,17 +229,17 @@ proptest! {
         let (mut sent, mut others) = (Vec::new(), Vec::new());
         for step in steps {
             match step {
-                Step::Write(len) => {
+                TransportOp::Write(len) => {
                     let bytes: Vec<u8> = (sent.len()..sent.len() + len).map(|at| (at % 251) as u8).collect();
                     if let Poll::Ready(Ok(count)) = write(&mut transport, &bytes) {
                         sent.extend_from_slice(&bytes[..count]);
                     }
                 }
-                Step::Flush => prop_assert!(flush(&mut transport).is_ready()),
-                Step::Turn => turn(&mut transport),
-                Step::Room(room) => transport.io.room = room,
-                Step::Begin => others.push(transport.activity.in_flight().begin()),
-                Step::End => drop(others.pop()),
+                TransportOp::Flush => prop_assert!(flush(&mut transport).is_ready()),
+                TransportOp::Turn => turn(&mut transport),
+                TransportOp::Room(room) => transport.io.room = room,
+                TransportOp::Begin => others.push(transport.activity.in_flight().begin()),
+                TransportOp::End => drop(others.pop()),
             }
             prop_assert!(transport.buffer.len() <= BUFFER_BYTES_MAX);
             prop_assert!(sent.starts_with(&transport.io.taken));
@@ -279,7 +279,9 @@ async fn read_stops_at_reset_limit() {
 async fn reset_rate_is_limited_across_connections() {
     for count in [10, 25, 250] {
         let table = ConnectionTable::new(&Limits::default(), Metrics::default().bounds);
-        let slots: Vec<_> = (0..count).map(|_| table.enter(Pool::Clients).unwrap()).collect();
+        let slots: Vec<_> = (0..count)
+            .map(|_| table.enter(ConnectionClass::Clients).unwrap())
+            .collect();
         let begun = Instant::now();
         let floods = slots
             .iter()

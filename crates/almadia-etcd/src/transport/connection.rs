@@ -12,7 +12,7 @@ use super::request_kind::{is_open_ended, is_probe};
 use super::stream_limit::StreamLimit;
 use crate::config::Config;
 use crate::error::ApiError;
-use crate::metrics::Bounds;
+use crate::metrics::LimitMetrics;
 use crate::transport::coalesce::Coalesced;
 use crate::transport::connection_info::{CertificateName, RemoteAddress};
 use crate::transport::wire::is_grpc;
@@ -59,7 +59,7 @@ const FIRST_WORDS_PAUSE: Duration = Duration::from_millis(5);
 
 /// Settings and limits that all connections share.
 #[derive(Clone)]
-pub(crate) struct Protocol {
+pub(crate) struct ConnectionSettings {
     builder: auto::Builder<StreamLimit>,
     stream_limit: StreamLimit,
     header_bytes_max: usize,
@@ -68,9 +68,9 @@ pub(crate) struct Protocol {
     half_close_timeout: Duration,
 }
 
-impl Protocol {
+impl ConnectionSettings {
     /// Builds the protocol settings from the configuration.
-    pub(crate) fn new(config: &Config, metrics: Bounds) -> Self {
+    pub(crate) fn new(config: &Config, metrics: LimitMetrics) -> Self {
         let limits = &config.limits;
         let stream_limit = StreamLimit::new(limits.requests_max, metrics);
         let mut builder = auto::Builder::new(stream_limit.clone());
@@ -112,7 +112,7 @@ impl Protocol {
     pub(crate) async fn serve<IO>(
         &self,
         io: Coalesced<IO>,
-        requests: Requests,
+        requests: ConnectionService,
         mut slot: ConnectionSlot,
         stop: impl Future<Output = ()>,
     ) where
@@ -223,7 +223,7 @@ pub(crate) type ResponseFuture =
     Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallible>> + Send>>;
 
 /// The service that handles the requests of one connection.
-pub(crate) struct Requests {
+pub(crate) struct ConnectionService {
     handler: Handler,
     stream_limit: StreamLimit,
     activity: Activity,
@@ -233,11 +233,11 @@ pub(crate) struct Requests {
     certificate: Option<CertificateName>,
 }
 
-impl Requests {
+impl ConnectionService {
     /// Creates the request service for a connection.
     pub(crate) fn new(
         handler: Handler,
-        protocol: &Protocol,
+        protocol: &ConnectionSettings,
         slot: &ConnectionSlot,
         from: Option<SocketAddr>,
         certificate: Option<CertificateName>,
@@ -254,7 +254,7 @@ impl Requests {
     }
 }
 
-impl Service<http::Request<Incoming>> for Requests {
+impl Service<http::Request<Incoming>> for ConnectionService {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = ActiveRequest;

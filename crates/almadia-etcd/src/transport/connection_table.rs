@@ -1,9 +1,9 @@
 //! Tracks the open connections and evicts the one that is idle for longest.
 
 use super::activity::{Activity, CloseReason};
-use super::reset_pause::LastPause;
+use super::reset_pause::SharedPauseDeadline;
 use crate::limits::Limits;
-use crate::metrics::Bounds;
+use crate::metrics::LimitMetrics;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 /// Minimum interval between warnings about the connection limit.
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
-/// Connection limit for each of [`Pool::Metrics`] and [`Pool::Overflow`]. It is below the listeners' limit, so that a
+/// Connection limit for each of [`ConnectionClass::Metrics`] and [`ConnectionClass::Overflow`]. It is below the listeners' limit, so that a
 /// new connection can be accepted and evict an idle one.
 const PROBE_CONNECTIONS_MAX: usize = 128;
 
 /// Connections that share a limit, and evict only each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pool {
+pub(crate) enum ConnectionClass {
     Clients,
     /// Connections to `--listen-metrics-urls`.
     Metrics,
-    /// Connections that arrive while [`Pool::Clients`] is full. They are short-lived and serve only probes.
+    /// Connections that arrive while [`ConnectionClass::Clients`] is full. They are short-lived and serve only probes.
     Overflow,
 }
 
@@ -35,10 +35,10 @@ struct Inner {
     connections_max: usize,
     cancelled_per_second: u32,
     cancelled_burst: u32,
-    last_pause: LastPause,
+    last_pause: SharedPauseDeadline,
     began: Instant,
     open: Mutex<OpenConnections>,
-    metrics: Bounds,
+    metrics: LimitMetrics,
 }
 
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ struct OpenConnections {
     next: u64,
     /// Total bytes received and sent by closed connections.
     past: (u64, u64),
-    /// The connections of each [`Pool`], keyed by connection ID.
+    /// The connections of each [`ConnectionClass`], keyed by connection ID.
     pools: [BTreeMap<u64, Entry>; 3],
     warned: Option<Instant>,
 }
@@ -61,19 +61,19 @@ struct Entry {
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
     table: ConnectionTable,
-    pool: Pool,
+    pool: ConnectionClass,
     number: u64,
     activity: Activity,
     quiet_since_ms: Arc<AtomicU64>,
 }
 
 impl ConnectionTable {
-    pub(crate) fn new(limits: &Limits, metrics: Bounds) -> Self {
+    pub(crate) fn new(limits: &Limits, metrics: LimitMetrics) -> Self {
         Self(Arc::new(Inner {
             connections_max: limits.connections_max,
             cancelled_per_second: limits.cancelled_per_second_max,
             cancelled_burst: limits.cancelled_at_once_max(),
-            last_pause: LastPause::default(),
+            last_pause: SharedPauseDeadline::default(),
             began: Instant::now(),
             open: Mutex::default(),
             metrics,
@@ -82,15 +82,15 @@ impl ConnectionTable {
 
     /// Allocates a slot. At the limit, evicts the connection that has been idle longest, or returns `None` if none is
     /// idle.
-    pub(crate) fn enter(&self, pool: Pool) -> Option<ConnectionSlot> {
+    pub(crate) fn enter(&self, pool: ConnectionClass) -> Option<ConnectionSlot> {
         let inner = &self.0;
         let mut open = inner.open.lock().unwrap_or_else(PoisonError::into_inner);
         let max = match pool {
-            Pool::Clients => inner.connections_max,
-            Pool::Metrics | Pool::Overflow => PROBE_CONNECTIONS_MAX,
+            ConnectionClass::Clients => inner.connections_max,
+            ConnectionClass::Metrics | ConnectionClass::Overflow => PROBE_CONNECTIONS_MAX,
         };
         if open.pools[pool as usize].len() >= max && !open.evict(pool) {
-            if pool == Pool::Clients {
+            if pool == ConnectionClass::Clients {
                 inner.metrics.connections_refused.inc();
                 open.warn(max);
             }
@@ -150,7 +150,7 @@ impl OpenConnections {
 
     /// Closes the connection that has been idle longest; returns false if all are busy. The entry is removed
     /// immediately, so that one new connection cannot evict two.
-    fn evict(&mut self, pool: Pool) -> bool {
+    fn evict(&mut self, pool: ConnectionClass) -> bool {
         let idle = self.pools[pool as usize]
             .iter()
             .filter(|(_, entry)| !entry.activity.seen().is_working);
@@ -193,7 +193,7 @@ impl ConnectionSlot {
     }
 
     pub(crate) fn is_overflow(&self) -> bool {
-        self.pool == Pool::Overflow
+        self.pool == ConnectionClass::Overflow
     }
 
     /// Records when the connection became idle.
@@ -237,20 +237,25 @@ mod tests {
     async fn new_connection_evicts_longest_idle() {
         let table = table(3);
         let mut places: Vec<ConnectionSlot> = (0..3)
-            .map(|_| table.enter(Pool::Clients).expect("there is room"))
+            .map(|_| table.enter(ConnectionClass::Clients).expect("there is room"))
             .collect();
         let now = Instant::now() + Duration::from_secs(100);
         places[0].note_quiet_since(now + Duration::from_secs(2));
         places[1].note_quiet_since(now);
         places[2].note_quiet_since(now + Duration::from_secs(1));
         let _working = places[1].activity().in_flight().begin();
-        let newcomer = table.enter(Pool::Clients).expect("one of them is idle");
+        let newcomer = table
+            .enter(ConnectionClass::Clients)
+            .expect("one of them is idle");
         assert_eq!(places[2].activity().ended().await, CloseReason::Evicted);
         let _first = newcomer.activity().in_flight().begin();
         let _last = places[0].activity().in_flight().begin();
         let _stream = places[0].activity().in_flight().open();
         assert_eq!(table.requests(), (4, 2));
-        assert!(table.enter(Pool::Clients).is_none(), "all have something to do");
+        assert!(
+            table.enter(ConnectionClass::Clients).is_none(),
+            "all have something to do"
+        );
         let metrics = &table.0.metrics;
         assert_eq!(
             (

@@ -5,7 +5,7 @@
 //! active, and some capacity always remains for a new client. Waiters are served in [`FairQueue`] order, and in FIFO
 //! order within a connection.
 //!
-//! [`Ledger`] implements the policy without clocks, locks or tasks. [`FairPool`] is its async wrapper.
+//! [`FairAllocator`] implements the policy without clocks, locks or tasks. [`FairPool`] is its async wrapper.
 
 use almadia_command::Priority;
 use almadia_member::ClientId;
@@ -22,7 +22,7 @@ const COST_MIN: u64 = 96 * 1024;
 
 /// An amount of capacity allocated to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Grant {
+struct PoolAllocation {
     client: ClientId,
     amount: u64,
     /// Whether the grant overtook a waiting client that held nothing.
@@ -31,7 +31,7 @@ struct Grant {
 
 /// Each connection's share, and the waiting requests. `W` identifies a waiting request.
 #[derive(Debug)]
-struct Ledger<W> {
+struct FairAllocator<W> {
     capacity: u64,
     /// A client that holds `n` gets more only if `n * reserve_factor` stays free.
     reserve_factor: u64,
@@ -41,18 +41,18 @@ struct Ledger<W> {
     /// The amount held by each connection and each user, if non-zero.
     held: BTreeMap<ClientId, u64>,
     held_by_user: BTreeMap<u64, u64>,
-    waiting: FairQueue<Request<W>>,
+    waiting: FairQueue<PoolRequest<W>>,
     next_ticket: u64,
 }
 
 #[derive(Debug)]
-struct Request<W> {
+struct PoolRequest<W> {
     ticket: u64,
     amount: u64,
     waiter: W,
 }
 
-impl<W> Ledger<W> {
+impl<W> FairAllocator<W> {
     fn new(capacity: u64, reserve_factor: u64) -> Self {
         Self {
             capacity,
@@ -74,7 +74,7 @@ impl<W> Ledger<W> {
             Priority::Normal,
             client,
             cost,
-            Request {
+            PoolRequest {
                 ticket,
                 amount,
                 waiter,
@@ -91,7 +91,7 @@ impl<W> Ledger<W> {
             });
     }
 
-    fn release(&mut self, grant: Grant) {
+    fn release(&mut self, grant: PoolAllocation) {
         self.used -= grant.amount;
         if grant.has_overtaken {
             self.overtaken -= grant.amount;
@@ -101,7 +101,7 @@ impl<W> Ledger<W> {
     }
 
     /// Grants the next request that may proceed. The requested amount is clamped to the capacity.
-    fn grant_next(&mut self) -> Option<(Grant, W)> {
+    fn grant_next(&mut self) -> Option<(PoolAllocation, W)> {
         let free = self.capacity.saturating_sub(self.used);
         // The first client that holds nothing and must wait is passed only by what leaves its amount: it cannot starve.
         let (mut passed, mut amount) = (None::<u64>, 0);
@@ -117,7 +117,7 @@ impl<W> Ledger<W> {
             }
             passed.is_none_or(|passed| self.overtaken + amount <= self.capacity - passed)
         })?;
-        let grant = Grant {
+        let grant = PoolAllocation {
             client: head.client,
             amount,
             has_overtaken: passed.is_some(),
@@ -151,18 +151,18 @@ fn subtract<K: Ord>(amounts: &mut BTreeMap<K, u64>, key: K, amount: u64) {
 
 /// A weighted semaphore that is fair across clients. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct FairPool(Arc<Mutex<Ledger<oneshot::Sender<Share>>>>);
+pub(crate) struct FairPool(Arc<Mutex<FairAllocator<oneshot::Sender<PoolPermit>>>>);
 
 /// A share of a pool, which is released on drop.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct PoolPermit {
     pool: FairPool,
     /// `None` once released.
-    grant: Option<Grant>,
+    grant: Option<PoolAllocation>,
 }
 
 /// A queued request, which is withdrawn on drop.
-struct Queued<'a> {
+struct QueuedRequestGuard<'a> {
     pool: &'a FairPool,
     client: ClientId,
     ticket: u64,
@@ -171,7 +171,10 @@ struct Queued<'a> {
 impl FairPool {
     /// Creates a pool. A client gets about `1 / (1 + reserve_factor)` of the capacity, or one grant of any size.
     pub(crate) fn new(capacity: u64, reserve_factor: u64) -> Self {
-        Self(Arc::new(Mutex::new(Ledger::new(capacity.max(1), reserve_factor))))
+        Self(Arc::new(Mutex::new(FairAllocator::new(
+            capacity.max(1),
+            reserve_factor,
+        ))))
     }
 
     /// Changes the capacity. Existing shares are not affected.
@@ -191,10 +194,10 @@ impl FairPool {
     }
 
     /// Waits for a share. Cancel safe.
-    pub(crate) async fn acquire(&self, client: ClientId, amount: u64) -> Share {
+    pub(crate) async fn acquire(&self, client: ClientId, amount: u64) -> PoolPermit {
         let (tx, rx) = oneshot::channel();
         let ticket = self.update(|ledger| ledger.request(client, amount, tx));
-        let _queued = Queued {
+        let _queued = QueuedRequestGuard {
             pool: self,
             client,
             ticket,
@@ -203,11 +206,11 @@ impl FairPool {
     }
 
     /// Updates the ledger, then grants the requests that can proceed.
-    fn update<T>(&self, change: impl FnOnce(&mut Ledger<oneshot::Sender<Share>>) -> T) -> T {
+    fn update<T>(&self, change: impl FnOnce(&mut FairAllocator<oneshot::Sender<PoolPermit>>) -> T) -> T {
         let mut ledger = self.ledger();
         let result = change(&mut ledger);
         while let Some((grant, tx)) = ledger.grant_next() {
-            let share = Share {
+            let share = PoolPermit {
                 pool: self.clone(),
                 grant: Some(grant),
             };
@@ -220,12 +223,12 @@ impl FairPool {
         result
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger<oneshot::Sender<Share>>> {
+    fn ledger(&self) -> MutexGuard<'_, FairAllocator<oneshot::Sender<PoolPermit>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Share {
+impl Drop for PoolPermit {
     fn drop(&mut self) {
         if let Some(grant) = self.grant.take() {
             self.pool.update(|ledger| ledger.release(grant));
@@ -233,7 +236,7 @@ impl Drop for Share {
     }
 }
 
-impl Drop for Queued<'_> {
+impl Drop for QueuedRequestGuard<'_> {
     fn drop(&mut self) {
         self.pool
             .update(|ledger| ledger.withdraw(self.client, self.ticket));
@@ -245,20 +248,20 @@ mod tests {
     use super::*;
 
     /// Queues (client, amount) requests and returns the resulting grants.
-    fn ask(ledger: &mut Ledger<()>, requests: &[(u64, u64)]) -> Vec<Grant> {
+    fn ask(ledger: &mut FairAllocator<()>, requests: &[(u64, u64)]) -> Vec<PoolAllocation> {
         for (client, amount) in requests {
             ledger.request(ClientId::new("", *client), *amount, ());
         }
         std::iter::from_fn(|| ledger.grant_next().map(|(grant, ())| grant)).collect()
     }
 
-    fn clients(grants: &[Grant]) -> Vec<u64> {
+    fn clients(grants: &[PoolAllocation]) -> Vec<u64> {
         grants.iter().map(|grant| grant.client.connection).collect()
     }
 
     #[test]
     fn clients_cannot_exhaust_pool() {
-        let mut ledger = Ledger::new(100, 1);
+        let mut ledger = FairAllocator::new(100, 1);
         assert_eq!(ask(&mut ledger, &[(1, 10); 20]).len(), 5);
         assert_eq!(ask(&mut ledger, &[(2, 10); 20]).len(), 3);
         assert_eq!(clients(&ask(&mut ledger, &[(3, 10)])), [3]);
@@ -266,7 +269,7 @@ mod tests {
 
     #[test]
     fn clients_alternate_regardless_of_queue_length() {
-        let mut ledger = Ledger::new(10, 1);
+        let mut ledger = FairAllocator::new(10, 1);
         let mut held = ask(&mut ledger, &[(1, 10), (1, 10), (1, 10), (2, 10), (3, u64::MAX)]);
         let mut order = Vec::new();
         while let Some(grant) = held.pop() {
@@ -280,7 +283,7 @@ mod tests {
 
     #[test]
     fn small_requests_overtake_large_one_without_starving_it() {
-        let mut ledger = Ledger::new(100, 1);
+        let mut ledger = FairAllocator::new(100, 1);
         let first = ask(&mut ledger, &[(1, 50)]);
         let passing = ask(&mut ledger, &[(2, 80), (3, 10), (4, 10), (5, 10)]);
         assert_eq!(clients(&passing), [3, 4]);
@@ -290,7 +293,7 @@ mod tests {
 
     #[test]
     fn user_with_many_connections_gets_only_its_share() {
-        let mut ledger = Ledger::new(100, 1);
+        let mut ledger = FairAllocator::new(100, 1);
         for connection in 0..100 {
             ledger.request(ClientId::new("flood", connection), 5, ());
         }

@@ -4,7 +4,7 @@
 //! preallocated from the declared length. The body is read on demand, so HTTP/2 flow control bounds the rest.
 
 use crate::error::ApiError;
-use crate::metrics::Bounds;
+use crate::metrics::LimitMetrics;
 use crate::transport::activity::InFlightRequests;
 use crate::transport::wire::PREFIX_BYTES;
 use almadia_store::{MemoryPlan, MemoryShare, PagingBudget};
@@ -36,7 +36,7 @@ pub(crate) struct MessageBounds {
     pub(crate) unfinished_bytes_max: usize,
     pub(crate) paging: Option<Arc<PagingBudget>>,
     pub(crate) unfinished_bytes: AtomicUsize,
-    pub(crate) metrics: Bounds,
+    pub(crate) metrics: LimitMetrics,
 }
 
 /// The message compression declared in the request headers.

@@ -26,9 +26,9 @@ pub(super) const PAUSES_APART: Duration = Duration::from_millis(3);
 
 /// The latest pause deadline across all connections. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct LastPause(Arc<Mutex<Option<Instant>>>);
+pub(super) struct SharedPauseDeadline(Arc<Mutex<Option<Instant>>>);
 
-impl LastPause {
+impl SharedPauseDeadline {
     /// Returns the end of a pause that begins now.
     fn extend(&self, now: Instant) -> Instant {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -39,15 +39,15 @@ impl LastPause {
 
 /// The recent resets of one connection, and its pause.
 #[derive(Debug)]
-pub(super) struct ResetPause {
-    last: LastPause,
+pub(super) struct ResetThrottle {
+    last: SharedPauseDeadline,
     resets: usize,
     counted_since: Instant,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
-impl ResetPause {
-    pub(super) fn new(last: LastPause) -> Self {
+impl ResetThrottle {
+    pub(super) fn new(last: SharedPauseDeadline) -> Self {
         Self {
             last,
             resets: 0,

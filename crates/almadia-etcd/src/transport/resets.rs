@@ -12,7 +12,7 @@ const RST_STREAM: u8 = 3;
 
 /// The frame parser state of a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Resets {
+pub(crate) struct ResetScanner {
     is_other: bool,
     /// Number of bytes received of the preface and of the next frame header.
     preface: usize,
@@ -22,7 +22,7 @@ pub(crate) struct Resets {
     payload: usize,
 }
 
-impl Resets {
+impl ResetScanner {
     /// Continues the scan and counts the resets in `bytes`. Stops at `resets_max`, leaving the remainder in `bytes`.
     pub(crate) fn count(&mut self, bytes: &mut &[u8], resets_max: usize) -> usize {
         let mut resets = 0;
@@ -75,11 +75,11 @@ mod tests {
             said.extend(payload);
         }
         for len in 1..=said.len() {
-            let mut resets = Resets::default();
+            let mut resets = ResetScanner::default();
             let found: usize = said.chunks(len).map(|mut part| resets.count(&mut part, 9)).sum();
             assert_eq!(found, 2, "in parts of {len} bytes");
         }
-        let mut resets = Resets::default();
+        let mut resets = ResetScanner::default();
         assert_eq!(
             resets.count(&mut &b"GET / HTTP/1.1\r\n"[..], 9) + resets.count(&mut &said[..], 9),
             0

@@ -6,9 +6,9 @@
 //! responses are built off the request threads, so that small requests do not wait behind them.
 
 use crate::error::ApiError;
-use crate::metrics::Bounds;
+use crate::metrics::LimitMetrics;
 use crate::slow::request_trace;
-use crate::transport::fair_pool::{FairPool, Share};
+use crate::transport::fair_pool::{FairPool, PoolPermit};
 use almadia_member::ClientId;
 use almadia_store::{MemoryPlan, MemoryShare, PagingBudget};
 use std::pin::pin;
@@ -59,17 +59,17 @@ pub(crate) struct ResponseBudget {
     bytes_max: u64,
     /// The member's memory budget, which can change at runtime and may impose a lower limit.
     paging: Option<Arc<PagingBudget>>,
-    messages: Pools,
+    messages: SizeClassPools,
     /// Pools for responses that are buffered as text. They are separate because such a response already holds a permit
     /// from the other pools.
-    texts: Pools,
+    texts: SizeClassPools,
     /// Limits how many large responses are built at the same time.
     building: FairPool,
-    metrics: Bounds,
+    metrics: LimitMetrics,
 }
 
 #[derive(Debug)]
-struct Pools {
+struct SizeClassPools {
     small: FairPool,
     large: FairPool,
 }
@@ -77,11 +77,11 @@ struct Pools {
 /// A reservation from the budget, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct ResponsePermit {
-    _share: Share,
-    metrics: Bounds,
+    _share: PoolPermit,
+    metrics: LimitMetrics,
 }
 
-impl Pools {
+impl SizeClassPools {
     /// Creates the pools, which are sized on use.
     fn new() -> Self {
         Self {
@@ -92,13 +92,13 @@ impl Pools {
 }
 
 impl ResponseBudget {
-    pub(crate) fn new(bytes_max: usize, paging: Option<Arc<PagingBudget>>, metrics: Bounds) -> Self {
+    pub(crate) fn new(bytes_max: usize, paging: Option<Arc<PagingBudget>>, metrics: LimitMetrics) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, |count| count.get());
         Self {
             bytes_max: bytes_max as u64,
             paging,
-            messages: Pools::new(),
-            texts: Pools::new(),
+            messages: SizeClassPools::new(),
+            texts: SizeClassPools::new(),
             building: FairPool::new(processors as u64 / 2, 0),
             metrics,
         }
@@ -164,7 +164,7 @@ impl ResponseBudget {
     /// Selects and resizes the pool for a response of `bytes`, and returns it with the amount to reserve.
     fn pool<'a>(
         &self,
-        pools: &'a Pools,
+        pools: &'a SizeClassPools,
         is_small: bool,
         share_bytes: u64,
         bytes: u64,
@@ -232,7 +232,7 @@ impl ResponseBudget {
 }
 
 /// Guard that counts a response as waiting for a permit.
-struct WaiterGuard<'a>(&'a Bounds);
+struct WaiterGuard<'a>(&'a LimitMetrics);
 
 impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {

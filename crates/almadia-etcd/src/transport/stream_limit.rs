@@ -3,7 +3,7 @@
 //! A stream counts until its response has been read. As in etcd, one connection may have many streams, so this limit is
 //! what bounds memory use.
 
-use crate::metrics::Bounds;
+use crate::metrics::LimitMetrics;
 use futures_util::FutureExt as _;
 use hyper::rt::Executor;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,7 +25,7 @@ struct Inner {
     max: usize,
     open: AtomicUsize,
     warned: Mutex<Option<Instant>>,
-    metrics: Bounds,
+    metrics: LimitMetrics,
 }
 
 /// Guard for an open stream.
@@ -33,7 +33,7 @@ struct StreamPermit(StreamLimit);
 
 impl StreamLimit {
     /// Creates a limit of `max` streams.
-    pub(super) fn new(max: usize, metrics: Bounds) -> Self {
+    pub(super) fn new(max: usize, metrics: LimitMetrics) -> Self {
         Self(Arc::new(Inner {
             max,
             open: AtomicUsize::new(0),

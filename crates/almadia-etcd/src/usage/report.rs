@@ -13,11 +13,11 @@ const DEPTH_MAX: usize = 6;
 type UsageTotals = [f64; 6];
 
 #[derive(Default)]
-struct Table(BTreeMap<Bytes, UsageTotals>);
+struct UsageTable(BTreeMap<Bytes, UsageTotals>);
 
 /// Returns the `limit` busiest prefixes, keys and clients by each metric.
 pub(crate) fn report(samples: &[(Sample, f64)], limit: usize) -> pb::TopResponse {
-    let [mut total, mut prefixes, mut keys, mut clients] = <[Table; 4]>::default();
+    let [mut total, mut prefixes, mut keys, mut clients] = <[UsageTable; 4]>::default();
     for (sample, scale) in samples {
         let sums = sums_of(sample).map(|amount| amount as f64 * scale);
         total.add(Bytes::new(), sums);
@@ -63,7 +63,7 @@ fn client_names(Sample { user, address, .. }: &Sample) -> Vec<String> {
     vec![host.to_owned(), connection]
 }
 
-impl Table {
+impl UsageTable {
     fn add(&mut self, name: Bytes, more: UsageTotals) {
         let sums = self.0.entry(name).or_default();
         sums.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);

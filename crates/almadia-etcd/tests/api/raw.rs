@@ -9,9 +9,9 @@ use tonic::{Code, Response, Status};
 
 /// A codec that passes messages through as raw bytes.
 #[derive(Clone, Copy, Default)]
-pub struct Raw;
+pub struct RawCodec;
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -26,7 +26,7 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -40,7 +40,7 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -63,7 +63,7 @@ pub async fn call(channel: &Channel, path: &str, message: Bytes) -> Result<Bytes
         .map_err(|error| Status::unknown(error.to_string()))?;
     let path = PathAndQuery::try_from(path).expect("it is a path");
     client
-        .unary(tonic::Request::new(message), path, Raw)
+        .unary(tonic::Request::new(message), path, RawCodec)
         .await
         .map(Response::into_inner)
 }

@@ -1,7 +1,7 @@
 //! Tests the identity file's format, error handling and crash safety.
 
 use super::*;
-use almadia_disk::{Loss, MemDisk};
+use almadia_disk::{MemDisk, PowerLossMode};
 use proptest::prelude::*;
 
 fn founded() -> Identity {
@@ -51,7 +51,7 @@ fn member_id_is_generated_once() {
     let first = open(&disk, 0).unwrap();
     assert_eq!(first.member, MemberId(1), "0 is nobody and was drawn again");
     assert!(!first.is_founded());
-    disk.power_loss(Loss::DropUnsynced);
+    disk.power_loss(PowerLossMode::DropUnsynced);
     assert_eq!(open(&disk, 50).unwrap(), first);
     assert_eq!(
         open(&MemDisk::new(), 50).unwrap().member,
@@ -72,7 +72,7 @@ fn identity_survives_name_and_token_change() {
     };
     let opened = Identity::open_renaming(&disk, other, "b", &mut counter(50)).unwrap();
     assert_eq!(opened, expected);
-    disk.power_loss(Loss::DropUnsynced);
+    disk.power_loss(PowerLossMode::DropUnsynced);
     assert_eq!(Identity::load(&disk).unwrap(), Some(expected));
     let refused = Identity::open(&disk, other, "a", &mut counter(50));
     assert!(
@@ -142,8 +142,8 @@ fn save_is_atomic_across_power_loss() {
     let recording = disk.recording().unwrap();
     for step in 0..=recording.steps() {
         for loss in (0..20)
-            .map(Loss::Seeded)
-            .chain([Loss::DropUnsynced, Loss::KeepAll])
+            .map(PowerLossMode::Seeded)
+            .chain([PowerLossMode::DropUnsynced, PowerLossMode::KeepAll])
         {
             let image = recording.image_at_step(step, loss);
             let read = Identity::load(&image).unwrap().unwrap();
@@ -152,7 +152,7 @@ fn save_is_atomic_across_power_loss() {
             assert_eq!(Identity::load(&image).unwrap(), Some(after.clone()));
         }
     }
-    let image = recording.image_at_step(recording.steps(), Loss::DropUnsynced);
+    let image = recording.image_at_step(recording.steps(), PowerLossMode::DropUnsynced);
     assert_eq!(
         Identity::load(&image).unwrap(),
         Some(after),
@@ -180,8 +180,8 @@ fn retire_is_atomic_across_power_loss() {
     let recording = disk.recording().unwrap();
     for step in 0..=recording.steps() {
         for loss in (0..20)
-            .map(Loss::Seeded)
-            .chain([Loss::DropUnsynced, Loss::KeepAll])
+            .map(PowerLossMode::Seeded)
+            .chain([PowerLossMode::DropUnsynced, PowerLossMode::KeepAll])
         {
             let image = recording.image_at_step(step, loss);
             let opened = open(&image, 50).unwrap();

@@ -8,13 +8,13 @@ use minicbor::decode::Error;
 use minicbor::{Decoder, Encoder};
 use serde_json::Value;
 
-use super::{Entry, Level, Syntax};
+use super::{DocumentFormat, Entry, ShallowValue};
 use crate::encoding::{DecodeError, Result, damaged};
 
 /// The tag "expected conversion to base64" of RFC 8949.
 const BASE64_TAG: u64 = 22;
 
-pub(super) fn split(bytes: &[u8]) -> Result<Level<'_>> {
+pub(super) fn split(bytes: &[u8]) -> Result<ShallowValue<'_>> {
     let (mut decoder, mut is_binary) = (Decoder::new(bytes), false);
     while decoder.datatype().map_err(invalid)? == Type::Tag {
         is_binary = decoder.tag().map_err(invalid)?.as_u64() == BASE64_TAG;
@@ -24,18 +24,18 @@ pub(super) fn split(bytes: &[u8]) -> Result<Level<'_>> {
         Type::Array | Type::ArrayIndef => (false, decoder.array().map_err(invalid)?),
         _ => {
             return scalar(&mut decoder, is_binary)
-                .map(Level::Scalar)
+                .map(ShallowValue::Scalar)
                 .map_err(invalid);
         }
     };
     let mut entries = Vec::new();
     while count != Some(entries.len() as u64) && decoder.datatype().map_err(invalid)? != Type::Break {
         let key = is_map.then(|| take(&mut decoder)).transpose()?;
-        entries.push(Syntax::Cbor.entry(entries.len(), key, take(&mut decoder)?)?);
+        entries.push(DocumentFormat::Cbor.entry(entries.len(), key, take(&mut decoder)?)?);
     }
     // Only a container without a count ends with a break.
     match decoder.position() + usize::from(count.is_none()) == bytes.len() {
-        true => Ok(Level::Container { is_map, entries }),
+        true => Ok(ShallowValue::Container { is_map, entries }),
         false => Err(invalid(())),
     }
 }

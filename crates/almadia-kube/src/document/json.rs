@@ -3,23 +3,23 @@
 use serde::de::IgnoredAny;
 use serde_json::{Deserializer, Value};
 
-use super::{Entry, Level, Syntax};
+use super::{DocumentFormat, Entry, ShallowValue};
 use crate::encoding::{DecodeError, Result, damaged};
 
-pub(super) fn split(bytes: &[u8]) -> Result<Level<'_>> {
+pub(super) fn split(bytes: &[u8]) -> Result<ShallowValue<'_>> {
     let (is_map, mut rest) = match bytes.trim_ascii() {
         [b'{', inner @ .., b'}'] => (true, inner.trim_ascii()),
         [b'[', inner @ .., b']'] => (false, inner.trim_ascii()),
-        other => return scalar(other).map(Level::Scalar).ok_or_else(invalid),
+        other => return scalar(other).map(ShallowValue::Scalar).ok_or_else(invalid),
     };
     let mut entries = Vec::new();
     while !rest.is_empty() {
         let separator = if entries.is_empty() { "" } else { "," };
         let key = is_map.then(|| take_after(separator, &mut rest)).transpose()?;
         let value = take_after(if is_map { ":" } else { separator }, &mut rest)?;
-        entries.push(Syntax::Json.entry(entries.len(), key, value)?);
+        entries.push(DocumentFormat::Json.entry(entries.len(), key, value)?);
     }
-    Ok(Level::Container { is_map, entries })
+    Ok(ShallowValue::Container { is_map, entries })
 }
 
 pub(super) fn join(is_map: bool, entries: &[Entry<'_>]) -> Vec<u8> {

@@ -11,7 +11,7 @@ use crate::encoding::{DecodeError, Result, deeper};
 
 /// A self-describing encoding: JSON or CBOR.
 #[derive(Clone, Copy)]
-pub(crate) enum Syntax {
+pub(crate) enum DocumentFormat {
     Json,
     Cbor,
 }
@@ -26,16 +26,16 @@ pub(crate) struct Entry<'a> {
 }
 
 /// A value with only its outermost level parsed.
-enum Level<'a> {
+enum ShallowValue<'a> {
     Scalar(Value),
     Container { is_map: bool, entries: Vec<Entry<'a>> },
 }
 
-impl Syntax {
+impl DocumentFormat {
     pub(crate) fn decode(self, bytes: &[u8], depth: usize) -> Result<Value> {
         let (is_map, entries) = match self.split(bytes)? {
-            Level::Scalar(value) => return Ok(value),
-            Level::Container { is_map, entries } => (is_map, entries),
+            ShallowValue::Scalar(value) => return Ok(value),
+            ShallowValue::Container { is_map, entries } => (is_map, entries),
         };
         let mut decoded = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -50,7 +50,7 @@ impl Syntax {
     /// Returns the entries of a map.
     pub(crate) fn entries(self, bytes: &[u8]) -> Result<Vec<Entry<'_>>> {
         match self.split(bytes)? {
-            Level::Container {
+            ShallowValue::Container {
                 is_map: true,
                 entries,
             } => Ok(entries),
@@ -59,7 +59,8 @@ impl Syntax {
     }
 
     pub(crate) fn edit(self, bytes: &[u8], path: &[&str], new: Option<&Value>) -> Result<Vec<u8>> {
-        let (Level::Container { is_map, mut entries }, [step, rest @ ..]) = (self.split(bytes)?, path) else {
+        let (ShallowValue::Container { is_map, mut entries }, [step, rest @ ..]) = (self.split(bytes)?, path)
+        else {
             return Ok(bytes.to_vec());
         };
         let found = entries.iter().rposition(|entry| entry.name == *step);
@@ -90,7 +91,7 @@ impl Syntax {
         }
     }
 
-    fn split(self, bytes: &[u8]) -> Result<Level<'_>> {
+    fn split(self, bytes: &[u8]) -> Result<ShallowValue<'_>> {
         match self {
             Self::Json => json::split(bytes),
             Self::Cbor => cbor::split(bytes),

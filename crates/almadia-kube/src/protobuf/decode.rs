@@ -7,9 +7,9 @@ use chrono::{DateTime, SecondsFormat};
 use serde_json::{Map, Value};
 
 use super::UNKNOWN_FIELD;
-use crate::document::Syntax;
-use crate::encoding::{Encoded, Result, damaged, deeper};
-use crate::schema::{self, Field, Presence, Shape};
+use crate::document::DocumentFormat;
+use crate::encoding::{EncodedObject, Result, damaged, deeper};
+use crate::schema::{self, Field, FieldCardinality, FieldPresence};
 use crate::wire::{self, Payload};
 
 /// Decodes the fields in `only`, or else all fields, including the unknown ones.
@@ -29,11 +29,11 @@ pub(super) fn message(
     for field in schema::fields(name).iter().filter(is_wanted) {
         let value = match stored.remove(&field.number) {
             Some(payloads) => field_value(field, &payloads, deeper(depth)?)?,
-            None if field.presence == Presence::Always => Value::Null,
+            None if field.presence == FieldPresence::Always => Value::Null,
             None => continue,
         };
         match (field.presence, value) {
-            (Presence::Inline, Value::Object(fields)) => {
+            (FieldPresence::Inline, Value::Object(fields)) => {
                 // The number of an unknown field is unique only within its own message.
                 object.extend(fields.into_iter().map(
                     |(name, value)| match name.starts_with(UNKNOWN_FIELD) {
@@ -42,7 +42,8 @@ pub(super) fn message(
                     },
                 ));
             }
-            (Presence::NonZero, value) if value.is_null() || value == "" || value == 0 || value == false => {}
+            (FieldPresence::NonZero, value)
+                if value.is_null() || value == "" || value == 0 || value == false => {}
             (_, value) => drop(object.insert(field.name.to_owned(), value)),
         }
     }
@@ -64,9 +65,9 @@ fn field_value(field: &Field, payloads: &[Payload<'_>], depth: usize) -> Result<
         Ok((wire::string(key)?, item(value)?))
     };
     match field.shape {
-        Shape::Single => item(payloads.next_back().flatten()),
-        Shape::List => payloads.map(item).collect(),
-        Shape::Map => payloads.map(entry).collect(),
+        FieldCardinality::Single => item(payloads.next_back().flatten()),
+        FieldCardinality::List => payloads.map(item).collect(),
+        FieldCardinality::Map => payloads.map(entry).collect(),
     }
 }
 
@@ -108,10 +109,10 @@ fn time([seconds, nanos, _]: [Option<Payload<'_>>; 3], format: SecondsFormat) ->
 
 /// Decodes a document inside a protobuf field.
 fn embedded(bytes: &[u8], depth: usize) -> Result<Value> {
-    match Encoded::new(bytes) {
+    match EncodedObject::new(bytes) {
         _ if bytes.is_empty() => Ok(Value::Null),
-        Ok(Encoded::Document(syntax, bytes)) => syntax.decode(bytes, depth),
-        _ => Syntax::Json.decode(bytes, depth),
+        Ok(EncodedObject::Document(syntax, bytes)) => syntax.decode(bytes, depth),
+        _ => DocumentFormat::Json.decode(bytes, depth),
     }
 }
 

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::encoding::{Result, damaged};
-use crate::schema::{self, Field, Presence, Shape};
+use crate::schema::{self, Field, FieldCardinality, FieldPresence};
 use crate::wire::{self, Payload, Record};
 
 pub(super) fn message(name: &str, bytes: &[u8], path: &[&str], new: Option<&Value>) -> Result<Vec<u8>> {
@@ -16,17 +16,21 @@ pub(super) fn message(name: &str, bytes: &[u8], path: &[&str], new: Option<&Valu
     let edit = |payload, path| content(field.number, field.content, payload, path, new);
     match (field.shape, rest, new) {
         (_, [], None) => records.clear(),
-        (Shape::Single, _, _) => records = vec![edit(stored.last().map(|record| record.payload), rest)?],
-        (Shape::List, [], Some(Value::Array(items))) => {
+        (FieldCardinality::Single, _, _) => {
+            records = vec![edit(stored.last().map(|record| record.payload), rest)?]
+        }
+        (FieldCardinality::List, [], Some(Value::Array(items))) => {
             let items = items.iter().map(|item| scalar(field.number, field.content, item));
             records = items.collect::<Result<_>>()?;
         }
-        (Shape::List, [index, rest @ ..], _) => {
+        (FieldCardinality::List, [index, rest @ ..], _) => {
             if let Some(at) = index.parse().ok().filter(|at: &usize| *at < stored.len()) {
                 records[at] = edit(Some(stored[at].payload), rest)?;
             }
         }
-        (Shape::Map, [key, rest @ ..], _) => records = map(field, &stored, key.as_bytes(), rest, new)?,
+        (FieldCardinality::Map, [key, rest @ ..], _) => {
+            records = map(field, &stored, key.as_bytes(), rest, new)?
+        }
         (_, [], Some(_)) => return Err(damaged("the new value has an unsupported type")),
     }
     replace_field(bytes, field.number, &records.concat())
@@ -49,7 +53,7 @@ fn find_field<'a>(message: &str, path: &'a [&'a str]) -> Option<(&'static Field,
     schema::fields(message)
         .iter()
         .find_map(|field| match field.presence {
-            Presence::Inline => find_field(field.content, path).map(|_| (field, path)),
+            FieldPresence::Inline => find_field(field.content, path).map(|_| (field, path)),
             _ => (field.name == *step).then_some((field, rest)),
         })
 }

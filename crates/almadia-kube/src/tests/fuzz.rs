@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use super::*;
-use crate::schema::{self, Shape};
+use crate::schema::{self, FieldCardinality};
 
 fn texts() -> impl Strategy<Value = String> {
     let pieces =
@@ -39,14 +39,18 @@ fn message(name: &str, choices: &mut impl Iterator<Item = u8>) -> Vec<u8> {
         else {
             continue;
         };
-        let number = if one.shape == Shape::Map { 2 } else { one.number };
+        let number = if one.shape == FieldCardinality::Map {
+            2
+        } else {
+            one.number
+        };
         let record = match one.content {
             "bool" | "int32" | "int64" => integer(number, choice.into()),
             "string" => field(number, &[&[choice]]),
             "bytes" => field(number, &[b"{}"]),
             content => field(number, &[&message(content, choices)]),
         };
-        bytes.extend(if one.shape == Shape::Map {
+        bytes.extend(if one.shape == FieldCardinality::Map {
             field(one.number, &[&record])
         } else {
             record

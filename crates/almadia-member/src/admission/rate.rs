@@ -25,11 +25,11 @@ pub(super) struct RateCharge<'a> {
 /// The token buckets of all prefixes. A missing bucket is treated as full.
 #[derive(Debug, Default)]
 pub(super) struct RateLimiter {
-    buckets: BTreeMap<Bytes, Bucket>,
+    buckets: BTreeMap<Bytes, PrefixBuckets>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Bucket {
+struct PrefixBuckets {
     writes_per_second: u64,
     all: TokenBucket,
     /// The bucket that counts only high-priority writes. It never has fewer tokens than `all`.
@@ -67,10 +67,10 @@ impl RateLimiter {
     }
 
     /// Returns the prefix's bucket, or a full one if its rate has changed.
-    fn bucket(&self, charge: &RateCharge<'_>, now: Instant) -> Bucket {
+    fn bucket(&self, charge: &RateCharge<'_>, now: Instant) -> PrefixBuckets {
         let bucket = self.buckets.get(charge.prefix);
         let bucket = bucket.filter(|bucket| bucket.writes_per_second == charge.writes_per_second);
-        bucket.copied().unwrap_or(Bucket {
+        bucket.copied().unwrap_or(PrefixBuckets {
             writes_per_second: charge.writes_per_second,
             all: TokenBucket::full(BURST, now),
             high_priority: TokenBucket::full(BURST, now),

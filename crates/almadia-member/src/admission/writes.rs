@@ -13,7 +13,7 @@ const SMALL_RECORD_BYTES_MAX: u64 = 8 * 1024;
 
 /// An operation within a command that is relevant to admission.
 #[derive(Clone, Copy)]
-enum Step<'a> {
+enum AdmissionOp<'a> {
     Put(&'a Put),
     /// A deletion, with its first key.
     Delete(&'a [u8]),
@@ -21,7 +21,7 @@ enum Step<'a> {
     Scan,
 }
 
-impl<'a> Step<'a> {
+impl<'a> AdmissionOp<'a> {
     fn written_key(self) -> Option<&'a [u8]> {
         match self {
             Self::Put(put) => Some(&put.key),
@@ -91,7 +91,7 @@ pub(super) fn rate_charges<'a>(kind: &Kind, quotas: &'a QuotaTable) -> Vec<RateC
 pub(super) fn grows(kind: &Kind, view: &View) -> bool {
     let mut grows = false;
     visit(kind, &mut |step| {
-        if let Step::Put(put) = step {
+        if let AdmissionOp::Put(put) = step {
             let bytes = (put.key.len() + put.value.len()) as u64;
             let allowed = |old: u64| old.max((old + GROWTH_BYTES_MAX).min(SMALL_RECORD_BYTES_MAX));
             grows |= view
@@ -114,11 +114,11 @@ fn writes_of(txn: &Txn, prefix: &[u8]) -> u64 {
     sum(&txn.success).max(sum(&txn.failure))
 }
 
-fn visit<'a>(kind: &'a Kind, visitor: &mut impl FnMut(Step<'a>)) {
+fn visit<'a>(kind: &'a Kind, visitor: &mut impl FnMut(AdmissionOp<'a>)) {
     match kind {
-        Kind::Put(put) => visitor(Step::Put(put)),
+        Kind::Put(put) => visitor(AdmissionOp::Put(put)),
         Kind::DeleteRange(delete) => {
-            visitor(Step::Delete(&delete.key));
+            visitor(AdmissionOp::Delete(&delete.key));
             visit_range(&delete.range_end, visitor);
         }
         Kind::Txn(txn) => visit_txn(txn, visitor),
@@ -126,15 +126,15 @@ fn visit<'a>(kind: &'a Kind, visitor: &mut impl FnMut(Step<'a>)) {
     }
 }
 
-fn visit_txn<'a>(txn: &'a Txn, visitor: &mut impl FnMut(Step<'a>)) {
+fn visit_txn<'a>(txn: &'a Txn, visitor: &mut impl FnMut(AdmissionOp<'a>)) {
     for compare in &txn.compares {
         visit_range(&compare.range_end, visitor);
     }
     for operation in txn.success.iter().chain(&txn.failure) {
         match &operation.kind {
-            Some(OperationKind::Put(put)) => visitor(Step::Put(put)),
+            Some(OperationKind::Put(put)) => visitor(AdmissionOp::Put(put)),
             Some(OperationKind::DeleteRange(delete)) => {
-                visitor(Step::Delete(&delete.key));
+                visitor(AdmissionOp::Delete(&delete.key));
                 visit_range(&delete.range_end, visitor);
             }
             Some(OperationKind::Range(range)) => visit_range(&range.range_end, visitor),
@@ -144,8 +144,8 @@ fn visit_txn<'a>(txn: &'a Txn, visitor: &mut impl FnMut(Step<'a>)) {
     }
 }
 
-fn visit_range<'a>(range_end: &[u8], visitor: &mut impl FnMut(Step<'a>)) {
+fn visit_range<'a>(range_end: &[u8], visitor: &mut impl FnMut(AdmissionOp<'a>)) {
     if !range_end.is_empty() {
-        visitor(Step::Scan);
+        visitor(AdmissionOp::Scan);
     }
 }

@@ -149,27 +149,27 @@ impl Frame {
     /// Encodes the message.
     pub fn encode(&self) -> Bytes {
         let kind = match self {
-            Self::Ask(ask) => Kind::Ask(WireMembershipQuery {
+            Self::Ask(ask) => WireFrameKind::Ask(WireMembershipQuery {
                 member: ask.member.get(),
                 name: ask.name.clone(),
                 peer_urls: ask.peer_urls.clone(),
             }),
-            Self::Answer(answer) => Kind::Answer(answer_bytes(answer)),
-            Self::Found(found) => Kind::Found(found.into()),
-            Self::FoundAck(ack) => Kind::FoundAck(WireInitialConfigAck {
+            Self::Answer(answer) => WireFrameKind::Answer(answer_bytes(answer)),
+            Self::Found(found) => WireFrameKind::Found(found.into()),
+            Self::FoundAck(ack) => WireFrameKind::FoundAck(WireInitialConfigAck {
                 cluster: ack.cluster.get(),
                 member: ack.member.get(),
             }),
-            Self::Admitted(admitted) => Kind::Admitted(WireInitialConfigAck {
+            Self::Admitted(admitted) => WireFrameKind::Admitted(WireInitialConfigAck {
                 cluster: admitted.cluster.get(),
                 member: admitted.member.get(),
             }),
-            Self::Prepare(prepare) => Kind::Prepare(PrepareBytes {
+            Self::Prepare(prepare) => WireFrameKind::Prepare(PrepareBytes {
                 ballot: Some(prepare.ballot.into()),
                 name: prepare.name.clone(),
                 initial_names: prepare.initial_names.clone(),
             }),
-            Self::Promise(promise) => Kind::Promise(PromiseBytes {
+            Self::Promise(promise) => WireFrameKind::Promise(PromiseBytes {
                 member: promise.member.get(),
                 is_given: promise.is_given,
                 ballot: Some(promise.ballot.into()),
@@ -177,7 +177,7 @@ impl Frame {
                 known: promise.known.get(),
                 accepted: promise.accepted.as_ref().map(AcceptedBytes::from),
             }),
-            Self::Accepted(accepted) => Kind::Accepted(accepted.into()),
+            Self::Accepted(accepted) => WireFrameKind::Accepted(accepted.into()),
         };
         FrameBytes { kind: Some(kind) }.encode_to_vec().into()
     }
@@ -192,27 +192,27 @@ impl Frame {
         }
         let frame = FrameBytes::decode(bytes).map_err(|_| FrameError::Damaged)?;
         Ok(match frame.kind.ok_or(FrameError::Unknown)? {
-            Kind::Ask(ask) => Self::Ask(MembershipQuery {
+            WireFrameKind::Ask(ask) => Self::Ask(MembershipQuery {
                 member: MemberId(ask.member),
                 name: ask.name,
                 peer_urls: ask.peer_urls,
             }),
-            Kind::Answer(answer) => Self::Answer(read_answer(answer)),
-            Kind::Found(found) => Self::Found(found.into()),
-            Kind::FoundAck(ack) => Self::FoundAck(InitialConfigAck {
+            WireFrameKind::Answer(answer) => Self::Answer(read_answer(answer)),
+            WireFrameKind::Found(found) => Self::Found(found.into()),
+            WireFrameKind::FoundAck(ack) => Self::FoundAck(InitialConfigAck {
                 cluster: ClusterId(ack.cluster),
                 member: MemberId(ack.member),
             }),
-            Kind::Admitted(admitted) => Self::Admitted(JoinAccepted {
+            WireFrameKind::Admitted(admitted) => Self::Admitted(JoinAccepted {
                 cluster: ClusterId(admitted.cluster),
                 member: MemberId(admitted.member),
             }),
-            Kind::Prepare(prepare) => Self::Prepare(Prepare {
+            WireFrameKind::Prepare(prepare) => Self::Prepare(Prepare {
                 ballot: prepare.ballot.unwrap_or_default().into(),
                 name: prepare.name,
                 initial_names: prepare.initial_names,
             }),
-            Kind::Promise(promise) => Self::Promise(Promise {
+            WireFrameKind::Promise(promise) => Self::Promise(Promise {
                 member: MemberId(promise.member),
                 is_given: promise.is_given,
                 ballot: promise.ballot.unwrap_or_default().into(),
@@ -220,7 +220,7 @@ impl Frame {
                 known: ClusterId(promise.known),
                 accepted: promise.accepted.map(Accepted::from),
             }),
-            Kind::Accepted(accepted) => Self::Accepted(accepted.into()),
+            WireFrameKind::Accepted(accepted) => Self::Accepted(accepted.into()),
         })
     }
 }
@@ -272,12 +272,12 @@ fn read_answer(bytes: WireMembershipReply) -> MembershipReply {
 
 #[derive(Clone, PartialEq, Message)]
 struct FrameBytes {
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
-    kind: Option<Kind>,
+    #[prost(oneof = "WireFrameKind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    kind: Option<WireFrameKind>,
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
-enum Kind {
+enum WireFrameKind {
     #[prost(message, tag = "1")]
     Ask(WireMembershipQuery),
     #[prost(message, tag = "2")]

@@ -220,7 +220,7 @@ impl BootstrapService {
     /// # Errors
     /// [`BootstrapError::Identity`] and [`BootstrapError::Keeping`] when the disk fails.
     pub async fn establish(&self) -> Result<Identity, BootstrapError> {
-        let (mut wait_log, mut round) = (WaitLog::new(), Round::default());
+        let (mut wait_log, mut round) = (WaitLog::new(), QueryRound::default());
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX).with_growth_percent(50);
         loop {
             if let Some(identity) = self.founded() {
@@ -275,7 +275,7 @@ impl BootstrapService {
     }
 
     /// Queries all peers concurrently, except those with a query in flight. Returns early once this member has joined.
-    async fn ask_all(&self, round: &mut Round) -> Result<(), BootstrapError> {
+    async fn ask_all(&self, round: &mut QueryRound) -> Result<(), BootstrapError> {
         let peers: Vec<InitialPeer> = self.bootstrap_state().peers().cloned().collect();
         for peer in peers {
             if round.asked.insert(peer.name.clone()) {
@@ -299,7 +299,7 @@ impl BootstrapService {
     }
 
     /// Updates the number of turns spent waiting for unreachable members.
-    fn count_turns(&self, round: &mut Round) {
+    fn count_turns(&self, round: &mut QueryRound) {
         if !self.inner.needs_majority.load(Ordering::Relaxed) {
             return;
         }
@@ -608,7 +608,7 @@ pub(super) async fn listen(pipe: &mut Pipe) -> Result<Frame, ExchangeError> {
 
 /// Tracks the in-flight queries and the time at which the last new member appeared.
 #[derive(Default)]
-struct Round {
+struct QueryRound {
     conversations: JoinSet<(String, Result<(), BootstrapError>)>,
     asked: BTreeSet<String>,
     newest: Option<(u64, Instant)>,

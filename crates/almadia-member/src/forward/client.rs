@@ -4,7 +4,9 @@
 //! resent, and the leader deduplicates them. Reads fail immediately, because they are cheap to retry. This module does
 //! not determine the leader.
 
-use super::wire::{self, NumberedMessage, Propose, Reply, Request, ToFollower, ToLeader, WireProposal};
+use super::wire::{
+    self, ForwardReply, ForwardRequest, NumberedMessage, Propose, ToFollower, ToLeader, WireProposal,
+};
 use crate::waiters::{ProposalWaiters, Rejection};
 use almadia_command::{LogIndex, MemberId, Proposal, Term, Ticket};
 use almadia_consensus::{Consensus, Lane, LeaderState, PeerAddress, PeerNetwork, Pipe};
@@ -261,7 +263,7 @@ impl ForwardClient {
         for proposal in proposals {
             let bytes = proposal.bytes().clone();
             if frame_bytes > 0 && frame_bytes + bytes.len() > FRAME_BYTES {
-                self.send(pipe, Request::Propose(std::mem::take(&mut frame)))
+                self.send(pipe, ForwardRequest::Propose(std::mem::take(&mut frame)))
                     .await;
                 frame.term = term.0;
                 frame_bytes = 0;
@@ -273,17 +275,17 @@ impl ForwardClient {
             });
         }
         if !frame.proposals.is_empty() {
-            self.send(pipe, Request::Propose(frame)).await;
+            self.send(pipe, ForwardRequest::Propose(frame)).await;
         }
         highest_sent.max(highest)
     }
 
     /// Sends a request, or gives up if the leader state changes, so that a full pipe to a former leader cannot block.
     /// The receive loop closes the connection after a send failure or a state change.
-    async fn send(&self, pipe: &Pipe, request: Request) {
+    async fn send(&self, pipe: &Pipe, request: ForwardRequest) {
         let term = match request {
-            Request::ReadIndex(_) => self.consensus.saved_term().0,
-            Request::Propose(_) | Request::Ask(_) => 0,
+            ForwardRequest::ReadIndex(_) => self.consensus.saved_term().0,
+            ForwardRequest::Propose(_) | ForwardRequest::Ask(_) => 0,
         };
         let frame: Bytes = wire::encode(&ToLeader {
             request: Some(request),
@@ -307,30 +309,30 @@ impl ForwardClient {
         self.next_number += 1;
         let number = self.next_number;
         self.requests.insert(number, tx);
-        self.send(pipe, Request::Ask(NumberedMessage { number, bytes }))
+        self.send(pipe, ForwardRequest::Ask(NumberedMessage { number, bytes }))
             .await;
     }
 
     async fn send_read_index(&mut self, pipe: &Pipe, read: oneshot::Sender<LogIndex>) {
         self.next_number += 1;
         self.reads.insert(self.next_number, read);
-        self.send(pipe, Request::ReadIndex(self.next_number)).await;
+        self.send(pipe, ForwardRequest::ReadIndex(self.next_number)).await;
     }
 
-    fn handle_reply(&mut self, reply: Reply) {
+    fn handle_reply(&mut self, reply: ForwardReply) {
         match reply {
-            Reply::Refused(refused) => {
+            ForwardReply::Refused(refused) => {
                 for ticket in &refused.tickets {
                     self.waiters.refused(Ticket(*ticket), refused.rejection());
                 }
             }
-            Reply::ReadIndex(confirmed) => {
+            ForwardReply::ReadIndex(confirmed) => {
                 if let Some(read) = self.reads.remove(&confirmed.number) {
                     let _ = read.send(LogIndex(confirmed.index));
                 }
             }
-            Reply::ReadRefused(number) => drop(self.reads.remove(&number)),
-            Reply::LeaderResponse(NumberedMessage { number, bytes }) => {
+            ForwardReply::ReadRefused(number) => drop(self.reads.remove(&number)),
+            ForwardReply::LeaderResponse(NumberedMessage { number, bytes }) => {
                 if let Some(tx) = self.requests.remove(&number) {
                     let _ = tx.send(bytes);
                 }

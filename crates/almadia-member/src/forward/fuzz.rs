@@ -4,8 +4,8 @@
 //! The mutations are shared with the other decoder tests.
 
 use super::wire::{
-    NumberedMessage, Propose, ReadIndex, Reply, Request, Tickets, ToFollower, ToLeader, WireProposal, decode,
-    encode,
+    ForwardReply, ForwardRequest, NumberedMessage, Propose, ReadIndex, RejectedTickets, ToFollower, ToLeader,
+    WireProposal, decode, encode,
 };
 use crate::leader::{
     KeepAliveResults, LeaderRequest, LeaderRequestKind, LeaderResponse, LeaderResponseKind, LeaseIds,
@@ -38,9 +38,9 @@ fn requests() -> Vec<Bytes> {
     ];
     let asks = questions.map(|kind| {
         let bytes = encode(&LeaderRequest { kind: Some(kind) });
-        Request::Ask(NumberedMessage { number: 3, bytes })
+        ForwardRequest::Ask(NumberedMessage { number: 3, bytes })
     });
-    [Request::Propose(propose), Request::ReadIndex(4)]
+    [ForwardRequest::Propose(propose), ForwardRequest::ReadIndex(4)]
         .into_iter()
         .chain(asks)
         .map(|request| {
@@ -53,7 +53,7 @@ fn requests() -> Vec<Bytes> {
 }
 
 fn replies() -> Vec<Bytes> {
-    let refused = Tickets {
+    let refused = RejectedTickets {
         tickets: vec![1, 2, 300],
         no_space: true,
         rate_limited: false,
@@ -66,10 +66,10 @@ fn replies() -> Vec<Bytes> {
         bytes: encode(&LeaderResponse { kind }),
     };
     [
-        Reply::Refused(refused),
-        Reply::ReadIndex(ReadIndex { number: 4, index: 9 }),
-        Reply::ReadRefused(4),
-        Reply::LeaderResponse(answer),
+        ForwardReply::Refused(refused),
+        ForwardReply::ReadIndex(ReadIndex { number: 4, index: 9 }),
+        ForwardReply::ReadRefused(4),
+        ForwardReply::LeaderResponse(answer),
     ]
     .map(|reply| encode(&ToFollower { reply: Some(reply) }))
     .into()
@@ -84,19 +84,19 @@ fn read<M: Message + Default + PartialEq + Debug>(bytes: &Bytes) -> Option<M> {
 
 fn is_request(frame: &Bytes) -> bool {
     match read::<ToLeader>(frame).and_then(|message| message.request) {
-        Some(Request::Propose(propose)) => propose
+        Some(ForwardRequest::Propose(propose)) => propose
             .proposals
             .into_iter()
             .all(|wire| Proposal::from_parts(wire.bytes, wire.checksum).is_ok()),
-        Some(Request::Ask(asked)) => read::<LeaderRequest>(&asked.bytes).is_some(),
-        Some(Request::ReadIndex(_)) => true,
+        Some(ForwardRequest::Ask(asked)) => read::<LeaderRequest>(&asked.bytes).is_some(),
+        Some(ForwardRequest::ReadIndex(_)) => true,
         None => false,
     }
 }
 
 fn is_reply(frame: &Bytes) -> bool {
     match read::<ToFollower>(frame).and_then(|message| message.reply) {
-        Some(Reply::LeaderResponse(asked)) => read::<LeaderResponse>(&asked.bytes).is_some(),
+        Some(ForwardReply::LeaderResponse(asked)) => read::<LeaderResponse>(&asked.bytes).is_some(),
         reply => reply.is_some(),
     }
 }

@@ -3,7 +3,10 @@
 //! A follower resends its pending proposals after reconnecting. To deduplicate them, the leader tracks each follower's
 //! highest accepted ticket and its rejected tickets for the current term. It never waits for outcomes.
 
-use super::wire::{self, NumberedMessage, Propose, ReadIndex, Reply, Request, Tickets, ToFollower, ToLeader};
+use super::wire::{
+    self, ForwardReply, ForwardRequest, NumberedMessage, Propose, ReadIndex, RejectedTickets, ToFollower,
+    ToLeader,
+};
 use crate::admission::Admission;
 use crate::leader::{LeaderRequest, LeaderRequestKind, LeaderResponse, LeaderResponseKind, LeaderService};
 use crate::maintenance::send_records;
@@ -167,7 +170,7 @@ pub async fn serve(context: ForwardContext, from: MemberId, pipe: Pipe) {
             () = outbox.filled.notified() => {
                 let tickets =
                     std::mem::take(&mut *outbox.refused.lock().expect("no task panics while holding the outbox"));
-                let refused = Reply::Refused(Tickets::new(tickets, Rejection::NotLeader));
+                let refused = ForwardReply::Refused(RejectedTickets::new(tickets, Rejection::NotLeader));
                 if send_reply(&session.send, refused).await.is_none() {
                     return;
                 }
@@ -193,29 +196,29 @@ impl ForwardSession {
     async fn handle_frame(&mut self, frame: Bytes) -> Option<()> {
         match wire::decode::<ToLeader>(frame) {
             Ok(ToLeader {
-                request: Some(Request::Propose(propose)),
+                request: Some(ForwardRequest::Propose(propose)),
                 ..
             }) => self.propose(propose).await,
             Ok(ToLeader {
-                request: Some(Request::ReadIndex(number)),
+                request: Some(ForwardRequest::ReadIndex(number)),
                 term,
             }) => {
                 let (consensus, send, from) = (self.consensus.clone(), self.send.clone(), self.from);
                 // Confirming may take a round trip to a majority; later proposals must not wait.
                 tokio::spawn(async move {
                     let reply = match consensus.read_index_for(from, Term(term)).await {
-                        Ok(index) => Reply::ReadIndex(ReadIndex {
+                        Ok(index) => ForwardReply::ReadIndex(ReadIndex {
                             number,
                             index: index.0,
                         }),
-                        Err(_) => Reply::ReadRefused(number),
+                        Err(_) => ForwardReply::ReadRefused(number),
                     };
                     send_reply(&send, reply).await
                 });
                 Some(())
             }
             Ok(ToLeader {
-                request: Some(Request::Ask(NumberedMessage { number, bytes })),
+                request: Some(ForwardRequest::Ask(NumberedMessage { number, bytes })),
                 ..
             }) => {
                 if self.consensus.is_removed(self.from) {
@@ -245,7 +248,11 @@ impl ForwardSession {
                     };
                     // Empty when there is no response: the request may come from a newer release.
                     let bytes = answer.map_or_else(Bytes::new, |answer| answer.encode_to_vec().into());
-                    send_reply(&send, Reply::LeaderResponse(NumberedMessage { number, bytes })).await
+                    send_reply(
+                        &send,
+                        ForwardReply::LeaderResponse(NumberedMessage { number, bytes }),
+                    )
+                    .await
                 });
                 Some(())
             }
@@ -292,7 +299,11 @@ impl ForwardSession {
                 .map(|refused| refused.0.0);
             let tickets: Vec<u64> = tickets.collect();
             if !tickets.is_empty() {
-                send_reply(&self.send, Reply::Refused(Tickets::new(tickets, rejection))).await?;
+                send_reply(
+                    &self.send,
+                    ForwardReply::Refused(RejectedTickets::new(tickets, rejection)),
+                )
+                .await?;
             }
         }
         Some(())
@@ -316,7 +327,7 @@ impl ForwardSession {
     }
 }
 
-async fn send_reply(send: &mpsc::Sender<Bytes>, reply: Reply) -> Option<()> {
+async fn send_reply(send: &mpsc::Sender<Bytes>, reply: ForwardReply) -> Option<()> {
     send.send(wire::encode(&ToFollower { reply: Some(reply) }))
         .await
         .ok()

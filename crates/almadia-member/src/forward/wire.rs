@@ -12,8 +12,8 @@ use prost::Message;
 /// A message from a follower to the leader.
 #[derive(Clone, PartialEq, Message)]
 pub struct ToLeader {
-    #[prost(oneof = "Request", tags = "1, 2, 3")]
-    pub request: Option<Request>,
+    #[prost(oneof = "ForwardRequest", tags = "1, 2, 3")]
+    pub request: Option<ForwardRequest>,
     /// For a read index request, the follower's persisted term when it was sent. 0 from older releases.
     #[prost(uint64, tag = "4")]
     pub term: u64,
@@ -21,7 +21,7 @@ pub struct ToLeader {
 
 /// A follower's request.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Request {
+pub enum ForwardRequest {
     #[prost(message, tag = "1")]
     Propose(Propose),
     /// Confirm leadership and return the read index. Holds a request number, which the response echoes.
@@ -65,16 +65,16 @@ pub struct WireProposal {
 /// A message from the leader to a follower.
 #[derive(Clone, PartialEq, Message)]
 pub struct ToFollower {
-    #[prost(oneof = "Reply", tags = "1, 2, 3, 4")]
-    pub reply: Option<Reply>,
+    #[prost(oneof = "ForwardReply", tags = "1, 2, 3, 4")]
+    pub reply: Option<ForwardReply>,
 }
 
 /// A leader's reply.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Reply {
+pub enum ForwardReply {
     /// The proposals with these tickets were definitely not appended.
     #[prost(message, tag = "1")]
-    Refused(Tickets),
+    Refused(RejectedTickets),
     #[prost(message, tag = "2")]
     ReadIndex(ReadIndex),
     /// The recipient cannot confirm the read with this request number.
@@ -87,7 +87,7 @@ pub enum Reply {
 
 /// The tickets of rejected proposals.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct Tickets {
+pub struct RejectedTickets {
     #[prost(uint64, repeated, tag = "1")]
     pub tickets: Vec<u64>,
     /// Rejected because the leader's disk is nearly full. If no flag is set, the sender is not that term's leader.
@@ -98,7 +98,7 @@ pub struct Tickets {
     pub rate_limited: bool,
 }
 
-impl Tickets {
+impl RejectedTickets {
     /// Creates a list of tickets that were rejected for the same reason.
     pub fn new(tickets: Vec<u64>, rejection: Rejection) -> Self {
         Self {
@@ -147,13 +147,13 @@ pub(crate) async fn ask(
     question: LeaderRequestKind,
 ) -> Option<LeaderResponseKind> {
     let bytes = LeaderRequest::from(question).encode_bytes();
-    let request = Some(Request::Ask(NumberedMessage { number, bytes }));
+    let request = Some(ForwardRequest::Ask(NumberedMessage { number, bytes }));
     pipe.send
         .send(encode(&ToLeader { request, term: 0 }))
         .await
         .ok()?;
     loop {
-        if let Some(Reply::LeaderResponse(answer)) =
+        if let Some(ForwardReply::LeaderResponse(answer)) =
             decode::<ToFollower>(pipe.receive.recv().await?).ok()?.reply
             && answer.number == number
         {
@@ -174,12 +174,12 @@ mod tests {
             bytes: Bytes::from_static(b"p"),
         }];
         let message = ToLeader {
-            request: Some(Request::Propose(Propose { term: 2, proposals })),
+            request: Some(ForwardRequest::Propose(Propose { term: 2, proposals })),
             term: 0,
         };
         let golden = b"\x0a\x0c\x08\x02\x12\x08\x0d\x01\0\0\0\x12\x01p";
         assert_eq!(encode(&message).as_ref(), golden);
-        let request = Some(Request::ReadIndex(7));
+        let request = Some(ForwardRequest::ReadIndex(7));
         assert_eq!(
             encode(&ToLeader { request, term: 3 }).as_ref(),
             b"\x10\x07\x20\x03"

@@ -5,7 +5,7 @@
 //! lease that its successor renews. Renewals and TTL queries use the leader lease while it is valid.
 
 use super::clock::{CONFIRM_INTERVAL, LeaseClock};
-use super::timers::{LeaseTimers, Renewal};
+use super::timers::{LeaseTimers, RenewalOutcome};
 use crate::member::ProposeError;
 use crate::proposer::ProposalQueue;
 use almadia_command::planted::{Bug, Mutant, planted};
@@ -31,7 +31,7 @@ const CHECKPOINT_LEASES_MAX: usize = 1000;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The dependencies of the lessor task.
-pub(crate) struct LessorParts {
+pub(crate) struct LessorContext {
     /// Provides the leadership state and the store's views.
     pub consensus: Consensus,
     /// Proposes commands.
@@ -69,7 +69,7 @@ struct LessorState {
 
 impl Lessor {
     /// Spawns the lessor task on the current runtime. The task exits when consensus stops.
-    pub(crate) fn start(parts: LessorParts) -> Self {
+    pub(crate) fn start(parts: LessorContext) -> Self {
         let lessor = Self {
             inner: Arc::new(LessorState {
                 runtime: Handle::current(),
@@ -110,13 +110,13 @@ impl Lessor {
     fn renew(&self, leases: &[i64]) -> Option<Vec<i64>> {
         let (ttls, has_pending) = self.with_timers(|timers, now| {
             let renewals = leases.iter().map(|lease| timers.renew(LeaseId(*lease), now));
-            let renewals: Vec<Renewal> = renewals.collect();
+            let renewals: Vec<RenewalOutcome> = renewals.collect();
             let seconds = renewals.iter().map(|renewal| match renewal {
-                Renewal::Renewed(ttl) => *ttl,
-                Renewal::Unknown => 0,
-                Renewal::Pending => -1,
+                RenewalOutcome::Renewed(ttl) => *ttl,
+                RenewalOutcome::Unknown => 0,
+                RenewalOutcome::Pending => -1,
             });
-            (seconds.collect(), renewals.contains(&Renewal::Pending))
+            (seconds.collect(), renewals.contains(&RenewalOutcome::Pending))
         })?;
         if has_pending {
             self.inner.work_due.notify_one();
@@ -138,9 +138,9 @@ impl Lessor {
         let now = clock.now(Instant::now());
         timers.catch_up(view.leases(), now);
         match timers.renew(lease, now) {
-            Renewal::Renewed(ttl) => Some(ttl),
-            Renewal::Unknown => Some(0),
-            Renewal::Pending => None,
+            RenewalOutcome::Renewed(ttl) => Some(ttl),
+            RenewalOutcome::Unknown => Some(0),
+            RenewalOutcome::Pending => None,
         }
     }
 
@@ -240,7 +240,7 @@ impl Lessor {
 
 struct LessorTask {
     lessor: Lessor,
-    parts: LessorParts,
+    parts: LessorContext,
     standing: watch::Receiver<LeaderState>,
 }
 

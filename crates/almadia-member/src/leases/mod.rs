@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-pub(crate) use lessor::{Lessor, LessorParts, TtlLookup};
+pub(crate) use lessor::{Lessor, LessorContext, TtlLookup};
 use renewals::RenewalResult;
 
 /// Delay before retrying a renewal that waits for an entry to be applied.

@@ -63,7 +63,7 @@ struct LeaseTimer {
 
 /// The result of renewing a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Renewal {
+pub enum RenewalOutcome {
     /// The lease was renewed for this TTL in seconds, which a leader change cannot shorten.
     Renewed(i64),
     /// There is no such lease.
@@ -125,12 +125,12 @@ impl LeaseTimers {
     }
 
     /// Resets a lease to its full TTL, unless it has expired.
-    pub fn renew(&mut self, id: LeaseId, now: Instant) -> Renewal {
+    pub fn renew(&mut self, id: LeaseId, now: Instant) -> RenewalOutcome {
         let Some(running) = self.running.get_mut(&id) else {
-            return Renewal::Unknown;
+            return RenewalOutcome::Unknown;
         };
         if running.expired {
-            return Renewal::Pending;
+            return RenewalOutcome::Pending;
         }
         // Both times only move later, so the timer stays where it is.
         running.deadline = after(now, running.ttl);
@@ -139,9 +139,9 @@ impl LeaseTimers {
         running.queued = false;
         if running.reduced || running.is_checkpointing {
             self.to_clear.insert(id);
-            return Renewal::Pending;
+            return RenewalOutcome::Pending;
         }
-        Renewal::Renewed(running.ttl_s)
+        RenewalOutcome::Renewed(running.ttl_s)
     }
 
     /// Returns the granted TTL in seconds and the remaining TTL. An expired lease exists until its revocation is

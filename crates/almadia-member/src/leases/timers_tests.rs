@@ -1,6 +1,6 @@
 //! Tests the lease timers with a manual clock.
 
-use super::timers::{LeaseTimers, Renewal};
+use super::timers::{LeaseTimers, RenewalOutcome};
 use almadia_command::{
     Command, Kind, LeaseCheckpoint, LeaseGrant, LeaseId, LeaseRemaining, LeaseRevoke, Term,
 };
@@ -70,7 +70,7 @@ impl TimerFixture {
         self.timers.check();
     }
 
-    fn renew(&mut self, id: i64) -> Renewal {
+    fn renew(&mut self, id: i64) -> RenewalOutcome {
         self.timers.renew(LeaseId(id), self.now)
     }
 
@@ -98,11 +98,11 @@ fn lease_expires_at_its_deadline() {
     assert_eq!(scene.left_ms(2), Some(1));
     scene.pass(1);
     assert_eq!(scene.left_ms(2), Some(1), "it exists until it is revoked");
-    assert_eq!(scene.renew(2), Renewal::Pending, "but is renewed no more");
+    assert_eq!(scene.renew(2), RenewalOutcome::Pending, "but is renewed no more");
     scene.pass(5000);
     assert_eq!(scene.ending(), [LeaseId(2), LeaseId(1)]);
     scene.revoke(2);
-    assert_eq!(scene.renew(2), Renewal::Unknown);
+    assert_eq!(scene.renew(2), RenewalOutcome::Unknown);
     assert_eq!(scene.left_ms(2), None);
     scene.timers.requeue_expired([LeaseId(2), LeaseId(1)]);
     assert_eq!(
@@ -119,7 +119,7 @@ fn regular_renewals_need_no_log_entries() {
     scene.grant(1, 9);
     for _ in 0..100 {
         scene.pass(3000);
-        assert_eq!(scene.renew(1), Renewal::Renewed(9));
+        assert_eq!(scene.renew(1), RenewalOutcome::Renewed(9));
         assert_eq!(scene.timers.take_checkpoints(9, scene.now), []);
     }
     assert_eq!(scene.left_ms(1), Some(9000));
@@ -176,9 +176,9 @@ fn renewal_waits_for_checkpoint_to_be_cleared() {
     scene.pass(5000);
     let notes = scene.timers.take_checkpoints(9, scene.now);
     // The entry is in flight, so the TTL in the log is uncertain.
-    assert_eq!(scene.renew(1), Renewal::Pending);
+    assert_eq!(scene.renew(1), RenewalOutcome::Pending);
     scene.note(notes);
-    assert_eq!(scene.renew(1), Renewal::Pending);
+    assert_eq!(scene.renew(1), RenewalOutcome::Pending);
     let clear = scene.timers.take_checkpoints(9, scene.now);
     assert_eq!(
         clear,
@@ -188,11 +188,11 @@ fn renewal_waits_for_checkpoint_to_be_cleared() {
             granted: 1,
         }]
     );
-    assert_eq!(scene.renew(1), Renewal::Pending);
+    assert_eq!(scene.renew(1), RenewalOutcome::Pending);
     scene.note(clear);
     // The client has repeated its renewal, as it does every few milliseconds: that needs no further entry.
     assert_eq!(scene.timers.take_checkpoints(9, scene.now), []);
-    assert_eq!(scene.renew(1), Renewal::Renewed(10));
+    assert_eq!(scene.renew(1), RenewalOutcome::Renewed(10));
     scene.change_leader();
     assert_eq!(scene.left_ms(1), Some(10_000));
 }
@@ -206,7 +206,7 @@ fn pending_renewal_extends_the_deadline() {
     let notes = scene.timers.take_checkpoints(9, scene.now);
     scene.note(notes);
     scene.pass(999);
-    assert_eq!(scene.renew(1), Renewal::Pending);
+    assert_eq!(scene.renew(1), RenewalOutcome::Pending);
     scene.pass(5000);
     assert_eq!(scene.ending(), []);
 }
@@ -222,7 +222,7 @@ fn extreme_ttls_do_not_overflow() {
     assert_eq!(scene.ending(), [LeaseId(3)]);
     assert!(scene.left_ms(1) > Some(8_999_000_000_000));
     assert!(scene.left_ms(2).is_some());
-    assert_eq!(scene.renew(1), Renewal::Renewed(9_000_000_000));
+    assert_eq!(scene.renew(1), RenewalOutcome::Renewed(9_000_000_000));
     scene.change_leader();
     assert!(scene.left_ms(2).is_some());
 }
@@ -269,7 +269,7 @@ fn reused_lease_id_gets_full_ttl() {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum TimerAction {
     Grant(i64, i64),
     Revoke(i64),
     Renew(i64),
@@ -278,14 +278,14 @@ enum Step {
     ChangeLeader,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = TimerAction> {
     prop_oneof![
-        3 => (1..6_i64, 2..40_i64).prop_map(|(id, ttl)| Step::Grant(id, ttl)),
-        1 => (1..6_i64).prop_map(Step::Revoke),
-        6 => (1..6_i64).prop_map(Step::Renew),
-        8 => (1..9000_u64).prop_map(Step::Pass),
-        6 => Just(Step::Note),
-        1 => Just(Step::ChangeLeader),
+        3 => (1..6_i64, 2..40_i64).prop_map(|(id, ttl)| TimerAction::Grant(id, ttl)),
+        1 => (1..6_i64).prop_map(TimerAction::Revoke),
+        6 => (1..6_i64).prop_map(TimerAction::Renew),
+        8 => (1..9000_u64).prop_map(TimerAction::Pass),
+        6 => Just(TimerAction::Note),
+        1 => Just(TimerAction::ChangeLeader),
     ]
 }
 
@@ -299,23 +299,23 @@ proptest! {
         let mut ttls: BTreeMap<i64, i64> = BTreeMap::new();
         for step in steps {
             match step {
-                Step::Grant(id, ttl) if !ttls.contains_key(&id) => {
+                TimerAction::Grant(id, ttl) if !ttls.contains_key(&id) => {
                     scene.grant(id, ttl);
                     ttls.insert(id, ttl);
                     promised.insert(id, scene.now + Duration::from_secs(ttl as u64));
                 }
-                Step::Revoke(id) if ttls.remove(&id).is_some() => scene.revoke(id),
-                Step::Grant(..) | Step::Revoke(_) => {}
-                Step::Renew(id) => if let Renewal::Renewed(ttl) = scene.renew(id) {
+                TimerAction::Revoke(id) if ttls.remove(&id).is_some() => scene.revoke(id),
+                TimerAction::Grant(..) | TimerAction::Revoke(_) => {}
+                TimerAction::Renew(id) => if let RenewalOutcome::Renewed(ttl) = scene.renew(id) {
                     prop_assert_eq!(Some(&ttl), ttls.get(&id));
                     promised.insert(id, scene.now + Duration::from_secs(ttl as u64));
                 },
-                Step::Pass(ms) => scene.pass(ms),
-                Step::Note => {
+                TimerAction::Pass(ms) => scene.pass(ms),
+                TimerAction::Note => {
                     let notes = scene.timers.take_checkpoints(3, scene.now);
                     scene.note(notes);
                 }
-                Step::ChangeLeader => scene.change_leader(),
+                TimerAction::ChangeLeader => scene.change_leader(),
             }
             for LeaseId(id) in scene.ending() {
                 prop_assert!(promised[&id] <= scene.now, "lease {} ended too early", id);

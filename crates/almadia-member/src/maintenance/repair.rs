@@ -46,7 +46,7 @@ enum RepairAttempt {
 
 /// A list of records with their positions. Requests contain only the positions.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct Records {
+pub struct RepairRecords {
     #[prost(message, repeated, tag = "1")]
     records: Vec<WireRecord>,
 }
@@ -176,7 +176,7 @@ impl Maintenance {
             let asked = ask(
                 &mut pipe,
                 number,
-                LeaderRequestKind::ReadRecords(Records { records }),
+                LeaderRequestKind::ReadRecords(RepairRecords { records }),
             );
             let LeaderResponseKind::Records(sent) = timeout(PEER_TIMEOUT, asked).await.ok()?? else {
                 return None;
@@ -202,7 +202,7 @@ impl Maintenance {
 }
 
 /// Handles a peer's request for records. A diverged member sends none.
-pub(crate) fn send_records(member: &Weak<Inner>, asked: &Records) -> Option<LeaderResponse> {
+pub(crate) fn send_records(member: &Weak<Inner>, asked: &RepairRecords) -> Option<LeaderResponse> {
     let member = Member {
         inner: member.upgrade()?,
     };
@@ -225,6 +225,6 @@ pub(crate) fn send_records(member: &Weak<Inner>, asked: &Records) -> Option<Lead
         ));
     }
     Some(LeaderResponse {
-        kind: Some(LeaderResponseKind::Records(Records { records })),
+        kind: Some(LeaderResponseKind::Records(RepairRecords { records })),
     })
 }

@@ -1,6 +1,6 @@
 //! Reserves disk space for high-priority writes, and reports the largest key prefixes.
 
-use crate::gate::{DiskSpace, Margin};
+use crate::gate::{DiskSpace, ResourcePressure};
 
 use almadia_store::View;
 use std::time::Duration;
@@ -34,25 +34,27 @@ impl DiskReserve {
     /// Returns the disk margin. The reserve is exhausted once half of the headroom is used and another half of a WAL
     /// file is written. That allowance needs no free space, as WAL files are preallocated, and keeps heartbeats working
     /// while a checkpoint briefly uses the headroom. The remainder is kept for deletions and compactions.
-    pub(super) fn margin(&mut self, disk: DiskReading) -> Margin {
+    pub(super) fn margin(&mut self, disk: DiskReading) -> ResourcePressure {
         let is_short = disk.level != DiskSpace::Sufficient && disk.free_bytes < disk.headroom_bytes / 2;
         self.short_since_bytes = is_short.then(|| self.short_since_bytes.unwrap_or(disk.written_bytes));
         match self.short_since_bytes {
-            Some(since) if disk.written_bytes.saturating_sub(since) > disk.spare_bytes / 2 => Margin::Spent,
-            _ if disk.free_bytes < disk.low_priority_bytes => Margin::Narrow,
-            _ => Margin::Wide,
+            Some(since) if disk.written_bytes.saturating_sub(since) > disk.spare_bytes / 2 => {
+                ResourcePressure::Spent
+            }
+            _ if disk.free_bytes < disk.low_priority_bytes => ResourcePressure::Narrow,
+            _ => ResourcePressure::Wide,
         }
     }
 }
 
 /// Logs the largest key prefixes while a limit is near or reached.
 #[derive(Debug, Default)]
-pub(super) struct ConsumerLog {
+pub(super) struct PrefixUsageLog {
     /// When the last report was made, and whether puts were rejected then.
     last: Option<(Instant, bool)>,
 }
 
-impl ConsumerLog {
+impl PrefixUsageLog {
     pub(super) fn report(&mut self, view: &View, rejects_puts: bool) {
         let is_recent =
             |(at, rejected): (Instant, bool)| at.elapsed() < REPORT_INTERVAL && rejected >= rejects_puts;
@@ -90,14 +92,17 @@ mod tests {
                 written_bytes,
             })
         };
-        assert_eq!([margin(160, 0), margin(159, 0)], [Margin::Wide, Margin::Narrow]);
+        assert_eq!(
+            [margin(160, 0), margin(159, 0)],
+            [ResourcePressure::Wide, ResourcePressure::Narrow]
+        );
         assert_eq!(
             [margin(50, 500), margin(0, 1000), margin(0, 1010)],
-            [Margin::Narrow; 3]
+            [ResourcePressure::Narrow; 3]
         );
         assert_eq!(
             [margin(49, 1011), margin(50, 1011)],
-            [Margin::Spent, Margin::Narrow]
+            [ResourcePressure::Spent, ResourcePressure::Narrow]
         );
     }
 }

@@ -3,7 +3,7 @@
 //! The new member permanently claims the ID that was reserved for its address. If there is no such ID, the request is
 //! forwarded to the leader.
 
-use super::request::{Change, ChangeRequest, IdClaim, JoinRequest, Outcome};
+use super::request::{Change, ChangeOutcome, ChangeRequest, IdClaim, JoinRequest};
 use super::rules::may_claim;
 use crate::bootstrap::{Admission, AdmissionFuture, AdmissionResult, MembershipQuery};
 use crate::leader::{LeaderRequest, LeaderRequestKind, LeaderResponseKind};
@@ -90,7 +90,7 @@ impl Member {
         AdmissionResult::Waits(match self.ask_leader(question).await {
             Ok(answer) => match answer.kind {
                 Some(LeaderResponseKind::Membership(answer)) => match answer.outcome {
-                    Some(Outcome::Waits(reason)) => reason,
+                    Some(ChangeOutcome::Waits(reason)) => reason,
                     _ => "the leader does not add members automatically; run 'member add'".to_owned(),
                 },
                 _ => {

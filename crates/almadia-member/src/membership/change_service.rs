@@ -3,7 +3,7 @@
 use super::MembershipRefusal;
 use super::reconcile::Reconciler;
 use super::request::{Change, ChangeRequest, ChangeResponse, ChangeRules};
-use super::rules::{Decision, ValidationContext};
+use super::rules::{ChangeDecision, ValidationContext};
 use crate::access::leader_check::{confirmed_view, is_administrator};
 use almadia_command::MemberId;
 use almadia_consensus::{ChangeError, Consensus, MemberChange, MembershipView};
@@ -78,19 +78,21 @@ impl ChangeService {
             }
             let decide = |situation: &ValidationContext<'_>| situation.decide_after(change, began.elapsed());
             match self.situation(&membership, rules, decide) {
-                Decision::Write(what, member) => match self.write(author, &membership, what).await {
+                ChangeDecision::Write(what, member) => match self.write(author, &membership, what).await {
                     Ok(index) => return Some(ChangeResponse::done(index, member)),
                     Err(ChangeError::Again(_)) => sleep(PAUSE).await,
                     Err(ChangeError::NotLeader | ChangeError::Ended(_)) => return None,
                 },
-                Decision::Already(member) => return Some(ChangeResponse::done(membership.index, member)),
-                Decision::Refuse(MembershipRefusal::Unhealthy) if began.elapsed() < PATIENCE => {
+                ChangeDecision::Already(member) => {
+                    return Some(ChangeResponse::done(membership.index, member));
+                }
+                ChangeDecision::Refuse(MembershipRefusal::Unhealthy) if began.elapsed() < PATIENCE => {
                     // The heartbeat interval may be longer than this wait.
                     self.consensus.send_heartbeats().await;
                     sleep(PAUSE).await;
                 }
-                Decision::Refuse(refusal) => return Some(ChangeResponse::refused(refusal)),
-                Decision::HandOver => {
+                ChangeDecision::Refuse(refusal) => return Some(ChangeResponse::refused(refusal)),
+                ChangeDecision::HandOver => {
                     // The requester retries with the next leader.
                     self.consensus.hand_over(self.own).await.ok()?;
                     return None;

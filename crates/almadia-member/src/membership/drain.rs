@@ -34,9 +34,9 @@ enum DrainState {
 
 /// The shared drain state, which tasks can wait on.
 #[derive(Debug, Default)]
-pub(super) struct Clients(watch::Sender<DrainState>);
+pub(super) struct ClientDrain(watch::Sender<DrainState>);
 
-impl Clients {
+impl ClientDrain {
     fn are_served(&self) -> bool {
         match *self.0.borrow() {
             DrainState::Serving => true,
@@ -130,7 +130,7 @@ pub(super) async fn leave(member: &Member) {
 }
 
 /// Drains a read replica and requests its removal. It does not wait for other members, as it is in no quorum.
-async fn leave_as_replica(member: &Member, clients: &Clients) {
+async fn leave_as_replica(member: &Member, clients: &ClientDrain) {
     clients.begin_to_part();
     let removal = Change::Remove(member.id().0);
     if !clients.are_served() && member.ask_for(bytes::Bytes::new(), removal).await.is_ok() {

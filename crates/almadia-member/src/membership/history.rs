@@ -37,10 +37,10 @@ pub struct MembershipEvent {
 
 /// The recent membership events.
 #[derive(Debug, Default)]
-pub(crate) struct History(Mutex<Pages>);
+pub(crate) struct MembershipHistory(Mutex<HistoryState>);
 
 #[derive(Debug, Default)]
-struct Pages {
+struct HistoryState {
     seen: Option<AppliedMembership>,
     /// The member that is being removed at an operator's request, which the log entry does not record.
     removed_by_hand: Option<MemberId>,
@@ -80,7 +80,7 @@ impl Member {
     }
 }
 
-impl History {
+impl MembershipHistory {
     /// Returns the events, oldest first.
     pub(crate) fn lines(&self) -> Vec<MembershipEvent> {
         self.pages().lines.iter().cloned().collect()
@@ -146,12 +146,12 @@ impl History {
         pages.forget();
     }
 
-    fn pages(&self) -> MutexGuard<'_, Pages> {
+    fn pages(&self) -> MutexGuard<'_, HistoryState> {
         self.0.lock().expect("no task panics while writing history")
     }
 }
 
-impl Pages {
+impl HistoryState {
     fn write(&mut self, index: LogIndex, words: String, is_refusal: bool) {
         self.lines.push_back(MembershipEvent {
             index: index.0,

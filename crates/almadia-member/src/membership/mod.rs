@@ -28,7 +28,7 @@ use crate::member::{Member, ReadError};
 use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::ClusterMember;
 use bytes::Bytes;
-use request::{Add, Change, ChangeRequest, CompletedChange, Outcome, Update};
+use request::{Add, Change, ChangeOutcome, ChangeRequest, CompletedChange, Update};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -376,10 +376,10 @@ impl Member {
             _ => None,
         };
         match outcome {
-            Some(Outcome::Done(done)) => Ok(done),
+            Some(ChangeOutcome::Done(done)) => Ok(done),
             // Only join and leave requests get this response.
-            Some(Outcome::Waits(_)) => Err(MemberChangeError::TimedOut),
-            Some(Outcome::Refused(number)) => match MembershipRefusal::from_number(number) {
+            Some(ChangeOutcome::Waits(_)) => Err(MemberChangeError::TimedOut),
+            Some(ChangeOutcome::Refused(number)) => match MembershipRefusal::from_number(number) {
                 Some(refusal) => Err(refusal.into()),
                 // A newer release rejected the change for an unknown reason.
                 None => Err(MemberChangeError::TimedOut),

@@ -1,7 +1,7 @@
 //! Tracks this member's own role and state in the cluster.
 
 use super::change_service::ChangeService;
-use super::drain::Clients;
+use super::drain::ClientDrain;
 use super::maintenance::PublishedInfo;
 use super::read_replica::ReadReplica;
 use super::reconcile::{ReconcileCounters, ReconcileOptions, ReconcilerState};
@@ -35,7 +35,7 @@ pub(crate) struct OwnMembership {
     is_stopping: AtomicBool,
     removed: watch::Sender<bool>,
     reconciler_state: Arc<ReconcilerState>,
-    clients: Clients,
+    clients: ClientDrain,
     read_replica: OnceLock<ReadReplica>,
 }
 
@@ -60,7 +60,7 @@ impl OwnMembership {
             is_stopping: AtomicBool::new(false),
             removed: watch::Sender::new(false),
             reconciler_state: changes.reconciler().reconciler_state().clone(),
-            clients: Clients::default(),
+            clients: ClientDrain::default(),
             read_replica: OnceLock::new(),
         }
     }
@@ -81,7 +81,7 @@ impl OwnMembership {
         &self.reconciler_state
     }
 
-    pub(super) fn clients(&self) -> &Clients {
+    pub(super) fn clients(&self) -> &ClientDrain {
         &self.clients
     }
 }

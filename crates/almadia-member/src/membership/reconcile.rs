@@ -23,7 +23,9 @@ use super::rules::share_one;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::{ChangeError, Consensus, MemberChange, MemberInfo, MemberProgress, MembershipView};
-use plan::{ObservedCluster, ObservedMember, PendingMember, Reason, RemovalReason, Step};
+use plan::{
+    ObservedCluster, ObservedMember, PendingMember, ReconcileStep, ReconcileWaitReason, RemovalReason,
+};
 use replicas::ObservedReplicas;
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,8 +93,8 @@ impl Reconciler {
                 step = replicas.next(&step).unwrap_or(step);
             }
             // Don't treat members as down before they have had time to respond to this leader.
-            if led_for < self.silent_max && step != Step::Settle {
-                step = Step::Rest;
+            if led_for < self.silent_max && step != ReconcileStep::Settle {
+                step = ReconcileStep::Rest;
             }
             let told = tell(&step, &observed);
             self.reconciler_state.note(&step, &told);
@@ -114,7 +116,7 @@ impl Reconciler {
         let membership = self.consensus.membership_view();
         let is_replica = reconciling.roll.is_replica_name(&seek.name);
         if is_replica && let Some(owner) = url_owner(&membership, seek) {
-            return Some(Reason::Conflict(seek.name.clone(), owner).to_string());
+            return Some(ReconcileWaitReason::Conflict(seek.name.clone(), owner).to_string());
         }
         if is_replica || pending_member.rank.is_some() {
             self.reconciler_state.ask(&pending_member, &seek.peer_urls);
@@ -124,7 +126,9 @@ impl Reconciler {
             true => replicas::obstacle(&observed, &pending_member),
             false => plan::obstacle(&observed, &pending_member),
         };
-        if let Some(reason @ (Reason::Stranger(_) | Reason::BeyondTargetSize(..))) = &reason {
+        if let Some(reason @ (ReconcileWaitReason::Stranger(_) | ReconcileWaitReason::BeyondTargetSize(..))) =
+            &reason
+        {
             let reason = reason.to_string();
             if self.reconciler_state.history().refuse(&reason) {
                 tracing::warn!(reason, "rejected join request from a new member");
@@ -227,25 +231,25 @@ impl Reconciler {
     async fn act(
         &self,
         membership: &MembershipView,
-        step: &Step,
+        step: &ReconcileStep,
         told: &str,
         draw: impl Fn() -> MemberId,
     ) -> bool {
         let change = match step {
-            Step::Rest | Step::Wait(_) => return false,
-            Step::HandOver(to) => {
+            ReconcileStep::Rest | ReconcileStep::Wait(_) => return false,
+            ReconcileStep::HandOver(to) => {
                 tracing::info!(reason = told, "transferring leadership");
                 let _ = self.consensus.transfer_to(*to).await;
                 return false;
             }
-            Step::Settle => MemberChange::Settle,
-            Step::Promote(id) => MemberChange::GiveVote(*id),
-            Step::Swap { new, dead } => MemberChange::Swap {
+            ReconcileStep::Settle => MemberChange::Settle,
+            ReconcileStep::Promote(id) => MemberChange::GiveVote(*id),
+            ReconcileStep::Swap { new, dead } => MemberChange::Swap {
                 new: *new,
                 dead: *dead,
             },
-            Step::Remove(id, _) => MemberChange::Remove(*id),
-            Step::Admit(pending_member) => {
+            ReconcileStep::Remove(id, _) => MemberChange::Remove(*id),
+            ReconcileStep::Admit(pending_member) => {
                 let Some(peer_urls) = self.reconciler_state.urls(pending_member) else {
                     return false;
                 };
@@ -294,30 +298,30 @@ fn url_owner(membership: &MembershipView, request: &JoinRequest) -> Option<Membe
 }
 
 /// Returns a human-readable description of a step. The result of the step is recorded in the history.
-fn tell(step: &Step, observed: &ObservedCluster) -> String {
+fn tell(step: &ReconcileStep, observed: &ObservedCluster) -> String {
     let find = |id: &MemberId| observed.members.iter().find(|one| one.id == *id);
     let who = |id: &MemberId| match find(id) {
         Some(one) => format!("{} (member {id})", one.name),
         None => format!("member {id}"),
     };
     match step {
-        Step::Rest => "idle: no membership change is needed".to_owned(),
-        Step::Wait(reason) => format!("waiting: {reason}"),
-        Step::Settle => "completing a member replacement".to_owned(),
-        Step::Admit(pending_member) => format!("adding {}", pending_member.name),
-        Step::Promote(id) => format!("promoting {} to voter", who(id)),
-        Step::Swap { new, dead } => format!("promoting {} to replace member {dead}", who(new)),
-        Step::Remove(id, RemovalReason::Surplus(target_size)) => {
+        ReconcileStep::Rest => "idle: no membership change is needed".to_owned(),
+        ReconcileStep::Wait(reason) => format!("waiting: {reason}"),
+        ReconcileStep::Settle => "completing a member replacement".to_owned(),
+        ReconcileStep::Admit(pending_member) => format!("adding {}", pending_member.name),
+        ReconcileStep::Promote(id) => format!("promoting {} to voter", who(id)),
+        ReconcileStep::Swap { new, dead } => format!("promoting {} to replace member {dead}", who(new)),
+        ReconcileStep::Remove(id, RemovalReason::Surplus(target_size)) => {
             format!("removing {}: the target size is {target_size}", who(id))
         }
-        Step::Remove(id, RemovalReason::Superseded) => format!(
+        ReconcileStep::Remove(id, RemovalReason::Superseded) => format!(
             "removing learner {}: a member with the same name and a new data directory has superseded it",
             who(id)
         ),
-        Step::Remove(id, RemovalReason::Unreachable) => {
+        ReconcileStep::Remove(id, RemovalReason::Unreachable) => {
             format!("removing unreachable read replica {}", who(id))
         }
-        Step::HandOver(to) => format!(
+        ReconcileStep::HandOver(to) => format!(
             "transferring leadership to {} because this member is about to be removed",
             who(to)
         ),
@@ -325,10 +329,14 @@ fn tell(step: &Step, observed: &ObservedCluster) -> String {
 }
 
 /// Returns true if the step is a wait that should be logged. Transient waits are not logged.
-fn is_worth_telling(step: &Step) -> bool {
-    let passes =
-        |reason: &Reason| matches!(reason, Reason::UnderWay | Reason::Coming(_) | Reason::Serves(..));
-    matches!(step, Step::Wait(reason) if !passes(reason))
+fn is_worth_telling(step: &ReconcileStep) -> bool {
+    let passes = |reason: &ReconcileWaitReason| {
+        matches!(
+            reason,
+            ReconcileWaitReason::UnderWay | ReconcileWaitReason::Coming(_) | ReconcileWaitReason::Serves(..)
+        )
+    };
+    matches!(step, ReconcileStep::Wait(reason) if !passes(reason))
 }
 
 /// A value and the time at which it was recorded.

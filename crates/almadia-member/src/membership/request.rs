@@ -7,7 +7,7 @@ use almadia_command::{LogIndex, MemberId};
 use bytes::Bytes;
 use prost::Message;
 
-/// The [`Outcome::Refused`] code for an author without the `root` role. [`MembershipRefusal`] is exhaustive and has no
+/// The [`ChangeOutcome::Refused`] code for an author without the `root` role. [`MembershipRefusal`] is exhaustive and has no
 /// such variant, so all releases report a timeout. The API layer then rechecks the caller to return the exact error.
 const PERMISSION_DENIED: u32 = 100;
 
@@ -179,13 +179,13 @@ pub struct Publish {
 #[derive(Clone, PartialEq, Message)]
 pub struct ChangeResponse {
     /// The outcome of the request.
-    #[prost(oneof = "Outcome", tags = "1, 2, 3")]
-    pub outcome: Option<Outcome>,
+    #[prost(oneof = "ChangeOutcome", tags = "1, 2, 3")]
+    pub outcome: Option<ChangeOutcome>,
 }
 
 /// See [`ChangeResponse`].
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Outcome {
+pub enum ChangeOutcome {
     /// The requested change is in effect.
     #[prost(message, tag = "1")]
     Done(CompletedChange),
@@ -197,7 +197,7 @@ pub enum Outcome {
     Waits(String),
 }
 
-/// See [`Outcome::Done`].
+/// See [`ChangeOutcome::Done`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct CompletedChange {
     /// The log index from which the change is visible.
@@ -213,28 +213,28 @@ impl ChangeResponse {
     pub fn done(index: LogIndex, member: MemberId) -> Self {
         let (index, member) = (index.0, member.0);
         Self {
-            outcome: Some(Outcome::Done(CompletedChange { index, member })),
+            outcome: Some(ChangeOutcome::Done(CompletedChange { index, member })),
         }
     }
 
     /// Creates a response for a request that was recorded but must wait.
     pub fn waits(reason: String) -> Self {
         Self {
-            outcome: Some(Outcome::Waits(reason)),
+            outcome: Some(ChangeOutcome::Waits(reason)),
         }
     }
 
     /// Creates a response for an author that may not change the membership.
     pub fn permission_denied() -> Self {
         Self {
-            outcome: Some(Outcome::Refused(PERMISSION_DENIED)),
+            outcome: Some(ChangeOutcome::Refused(PERMISSION_DENIED)),
         }
     }
 
     /// Creates a rejection response.
     pub fn refused(refusal: MembershipRefusal) -> Self {
         Self {
-            outcome: Some(Outcome::Refused(refusal as u32)),
+            outcome: Some(ChangeOutcome::Refused(refusal as u32)),
         }
     }
 }

@@ -33,7 +33,7 @@ pub struct ValidationContext<'a> {
 
 /// The decision on a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub enum ChangeDecision {
     /// Append this change, which affects the given member.
     Write(MemberChange, MemberId),
     /// The change is already in effect, so the request is a duplicate.
@@ -46,7 +46,7 @@ pub enum Decision {
 
 impl ValidationContext<'_> {
     /// Validates a change request.
-    pub fn decide(&self, change: &Change) -> Decision {
+    pub fn decide(&self, change: &Change) -> ChangeDecision {
         let decided = match change {
             Change::Add(add) => self.add(add),
             Change::Remove(id) => self.remove(MemberId(*id)),
@@ -57,14 +57,14 @@ impl ValidationContext<'_> {
             // These requests change nothing, and are recorded by the reconciler.
             Change::JoinRequest(_) | Change::Leave(_) => Err(MembershipRefusal::MemberNotFound),
         };
-        decided.unwrap_or_else(Decision::Refuse)
+        decided.unwrap_or_else(ChangeDecision::Refuse)
     }
 
     /// Like [`ValidationContext::decide`], for a request that arrived `waited` ago. Removing an active voter also
     /// requires responses from a remaining majority since then, because a member that just failed still appears active.
-    pub fn decide_after(&self, change: &Change, waited: Duration) -> Decision {
+    pub fn decide_after(&self, change: &Change, waited: Duration) -> ChangeDecision {
         let decision = self.decide(change);
-        if let Decision::Write(MemberChange::Remove(id), _) = decision
+        if let ChangeDecision::Write(MemberChange::Remove(id), _) = decision
             && self.rules.is_strict
             && self
                 .find(id)
@@ -78,7 +78,7 @@ impl ValidationContext<'_> {
                 one.member.id == self.own || one.silent_for.is_some_and(|silent| silent < waited)
             };
             if staying.clone().filter(has_responded).count() < majority(staying.count()) {
-                return Decision::Refuse(MembershipRefusal::Unhealthy);
+                return ChangeDecision::Refuse(MembershipRefusal::Unhealthy);
             }
         }
         decision
@@ -94,12 +94,12 @@ impl ValidationContext<'_> {
         self.members.iter().find(ripe).map(|one| one.member.id)
     }
 
-    fn add(&self, add: &Add) -> Result<Decision, MembershipRefusal> {
+    fn add(&self, add: &Add) -> Result<ChangeDecision, MembershipRefusal> {
         let id = MemberId(add.member);
         if let Some(known) = self.find(id) {
             let is_same = known.member.info.peer_urls == add.peer_urls;
             return if is_same {
-                Ok(Decision::Already(id))
+                Ok(ChangeDecision::Already(id))
             } else {
                 Err(MembershipRefusal::IdTaken)
             };
@@ -121,15 +121,15 @@ impl ValidationContext<'_> {
             voter_to_be: !add.is_learner,
             ..MemberInfo::default()
         };
-        Ok(Decision::Write(MemberChange::Add(id, info), id))
+        Ok(ChangeDecision::Write(MemberChange::Add(id, info), id))
     }
 
-    fn remove(&self, id: MemberId) -> Result<Decision, MembershipRefusal> {
+    fn remove(&self, id: MemberId) -> Result<ChangeDecision, MembershipRefusal> {
         let Some(leaving) = self.find(id) else {
             // The requester saw the member in the membership, so it has been removed since.
             let was_there = (self.is_removed)(id);
             return if was_there {
-                Ok(Decision::Already(id))
+                Ok(ChangeDecision::Already(id))
             } else {
                 Err(MembershipRefusal::MemberNotFound)
             };
@@ -146,9 +146,9 @@ impl ValidationContext<'_> {
             self.check_leaving(leaving)?;
         }
         if id == self.own {
-            return Ok(Decision::HandOver);
+            return Ok(ChangeDecision::HandOver);
         }
-        Ok(Decision::Write(MemberChange::Remove(id), id))
+        Ok(ChangeDecision::Write(MemberChange::Remove(id), id))
     }
 
     /// Checks that a majority of the remaining members have started and are reachable.
@@ -173,7 +173,7 @@ impl ValidationContext<'_> {
         Ok(())
     }
 
-    fn update(&self, update: &Update) -> Result<Decision, MembershipRefusal> {
+    fn update(&self, update: &Update) -> Result<ChangeDecision, MembershipRefusal> {
         let id = MemberId(update.member);
         let known = self.find(id).ok_or(MembershipRefusal::MemberNotFound)?;
         self.check_urls(id, &update.peer_urls)?;
@@ -184,18 +184,18 @@ impl ValidationContext<'_> {
         Ok(known_as(known, info))
     }
 
-    fn promote(&self, id: MemberId) -> Result<Decision, MembershipRefusal> {
+    fn promote(&self, id: MemberId) -> Result<ChangeDecision, MembershipRefusal> {
         let learner = self.find(id).ok_or(MembershipRefusal::MemberNotFound)?;
         if !learner.member.is_learner {
             // The requester saw the member as a learner, so it has been promoted since.
-            return Ok(Decision::Already(id));
+            return Ok(ChangeDecision::Already(id));
         }
         let matched = learner.matched.map_or(0, |matched| u128::from(matched.0));
         // As in etcd, the learner needs 90% of the leader's log.
         if matched * 10 < u128::from(self.last.0) * 9 {
             return Err(MembershipRefusal::LearnerNotReady);
         }
-        let gets_it = Ok(Decision::Write(MemberChange::GiveVote(id), id));
+        let gets_it = Ok(ChangeDecision::Write(MemberChange::GiveVote(id), id));
         if !self.rules.is_strict {
             return gets_it;
         }
@@ -210,7 +210,7 @@ impl ValidationContext<'_> {
         gets_it
     }
 
-    fn claim(&self, claim: &IdClaim) -> Result<Decision, MembershipRefusal> {
+    fn claim(&self, claim: &IdClaim) -> Result<ChangeDecision, MembershipRefusal> {
         let is_meant = |one: &&MemberProgress| may_claim(&one.member.info, claim);
         let meant = self.members.iter().find(is_meant);
         let meant = meant.ok_or(MembershipRefusal::MemberNotFound)?;
@@ -221,7 +221,7 @@ impl ValidationContext<'_> {
         Ok(known_as(meant, info))
     }
 
-    fn publish(&self, publish: &Publish) -> Result<Decision, MembershipRefusal> {
+    fn publish(&self, publish: &Publish) -> Result<ChangeDecision, MembershipRefusal> {
         let known = self.find(MemberId(publish.member));
         let known = known.ok_or(MembershipRefusal::MemberNotFound)?;
         let info = MemberInfo {
@@ -283,12 +283,12 @@ pub fn may_claim(info: &MemberInfo, claim: &IdClaim) -> bool {
         && share_one(&info.peer_urls, &claim.peer_urls)
 }
 
-fn known_as(member: &MemberProgress, info: MemberInfo) -> Decision {
+fn known_as(member: &MemberProgress, info: MemberInfo) -> ChangeDecision {
     let id = member.member.id;
     if member.member.info == info {
-        Decision::Already(id)
+        ChangeDecision::Already(id)
     } else {
-        Decision::Write(MemberChange::SetInfo(id, info), id)
+        ChangeDecision::Write(MemberChange::SetInfo(id, info), id)
     }
 }
 

@@ -66,7 +66,7 @@ impl FromStr for Survivor {
 }
 
 /// A recovery that must complete before the member starts.
-pub(super) struct Recovery {
+pub(super) struct ForcedRecovery {
     /// The member's identity in the new cluster.
     pub identity: Identity,
     configured: MemberInfo,
@@ -81,7 +81,7 @@ impl ForceNewCluster {
         identity: &Identity,
         options: &NodeOptions,
         random: &mut dyn FnMut() -> u64,
-    ) -> Result<Option<Recovery>, DiskError> {
+    ) -> Result<Option<ForcedRecovery>, DiskError> {
         let files = disk.list("")?;
         let unfinished = forcing_file(identity.cluster);
         for name in &files {
@@ -105,7 +105,7 @@ impl ForceNewCluster {
             return Ok(None);
         };
         let own = options.initial.iter().find(|peer| peer.name == identity.name);
-        Ok(Some(Recovery {
+        Ok(Some(ForcedRecovery {
             identity: Identity {
                 cluster,
                 initial: Vec::new(),
@@ -147,7 +147,7 @@ impl ForceNewCluster {
     }
 }
 
-impl Recovery {
+impl ForcedRecovery {
     /// Executes the steps in the module documentation, before the WAL writer is started.
     pub(super) fn run(
         &self,

@@ -17,10 +17,10 @@ const WAITING_MAX: usize = 64;
 pub struct PeerAcceptor {
     bootstrap: BootstrapService,
     runtime: Handle,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<PeerAcceptorState>>,
 }
 
-enum State {
+enum PeerAcceptorState {
     /// The member is starting. Its peers may be voting already, so their pipes are queued.
     Starting(Vec<(Lane, MemberId, Pipe)>),
     Running(Member),
@@ -29,7 +29,7 @@ enum State {
 
 impl PeerAcceptor {
     pub(super) fn new(bootstrap: BootstrapService, runtime: Handle) -> Self {
-        let state = Arc::new(Mutex::new(State::Starting(Vec::new())));
+        let state = Arc::new(Mutex::new(PeerAcceptorState::Starting(Vec::new())));
         Self {
             bootstrap,
             runtime,
@@ -45,14 +45,16 @@ impl PeerAcceptor {
     /// Dispatches a pipe that a peer has opened. Does not block.
     pub fn accept(&self, lane: Lane, from: MemberId, pipe: Pipe) {
         match &mut *self.state() {
-            State::Stopped => {}
+            PeerAcceptorState::Stopped => {}
             _ if lane == Lane::Founding => {
                 let bootstrap = self.bootstrap.clone();
                 self.runtime.spawn(async move { bootstrap.serve(pipe).await });
             }
-            State::Running(member) => member.accept(lane, from, pipe),
-            State::Starting(waiting) if waiting.len() < WAITING_MAX => waiting.push((lane, from, pipe)),
-            State::Starting(_) => {
+            PeerAcceptorState::Running(member) => member.accept(lane, from, pipe),
+            PeerAcceptorState::Starting(waiting) if waiting.len() < WAITING_MAX => {
+                waiting.push((lane, from, pipe))
+            }
+            PeerAcceptorState::Starting(_) => {
                 debug!(peer = %from, "closed peer connection: too many connections are waiting for this member to start")
             }
         }
@@ -60,8 +62,8 @@ impl PeerAcceptor {
 
     /// Routes all queued and future pipes to the member.
     pub(super) fn hand_over(&self, member: &Member) {
-        let before = std::mem::replace(&mut *self.state(), State::Running(member.clone()));
-        let State::Starting(waiting) = before else {
+        let before = std::mem::replace(&mut *self.state(), PeerAcceptorState::Running(member.clone()));
+        let PeerAcceptorState::Starting(waiting) = before else {
             panic!("a process has one member")
         };
         self.bootstrap.admit_by(Arc::new(member.clone()));
@@ -74,12 +76,12 @@ impl PeerAcceptor {
 
     /// Rejects all future pipes.
     pub(super) fn close(&self) {
-        let before = std::mem::replace(&mut *self.state(), State::Stopped);
+        let before = std::mem::replace(&mut *self.state(), PeerAcceptorState::Stopped);
         // Drop outside the lock, because the member's destructors may access it.
         drop(before);
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, PeerAcceptorState> {
         self.state.lock().expect("handing a pipe on does not panic")
     }
 }

@@ -21,11 +21,11 @@ pub struct PeerIdentity {
     /// Whether a peer has reported that this member was removed from the cluster.
     removed: watch::Sender<bool>,
     knows_removed: Arc<OnceLock<RemovalCheck>>,
-    cluster_version: Arc<OnceLock<ReadsVersion>>,
+    cluster_version: Arc<OnceLock<ClusterVersionReader>>,
 }
 
 /// Returns the cluster version that the member has applied.
-type ReadsVersion = Box<dyn Fn() -> ClusterVersion + Send + Sync>;
+type ClusterVersionReader = Box<dyn Fn() -> ClusterVersion + Send + Sync>;
 
 /// Returns true for the ID of a removed member.
 type RemovalCheck = Box<dyn Fn(MemberId) -> bool + Send + Sync>;

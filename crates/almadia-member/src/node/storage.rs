@@ -1,6 +1,6 @@
 //! Opens the log and the store, and checks that they are consistent.
 
-use super::{NodeError, Random, Recovery, draw_from};
+use super::{ForcedRecovery, NodeError, Random, draw_from};
 use almadia_command::planted::{Bug, planted};
 use almadia_consensus::{ApplyPace, StorageHandle};
 use almadia_disk::{Disk, DiskError};
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tracing::{error, info, warn};
 
 /// A future that resolves when the WAL writer exits, with its error if it failed.
-pub type LogEnd = Pin<Box<dyn Future<Output = Result<(), WalError>> + Send>>;
+pub type WalExitFuture = Pin<Box<dyn Future<Output = Result<(), WalError>> + Send>>;
 
 /// Runs a member's file I/O, on threads in the server and step by step in the simulator.
 pub trait StorageDriver: Send + Sync {
@@ -53,14 +53,14 @@ pub trait StorageDriver: Send + Sync {
     fn drive_store(&mut self, keeper: DiskStore) -> io::Result<StorageHandle>;
 
     /// Waits for all pending WAL writes. Called once, after the log has been closed.
-    fn log_end(&mut self) -> LogEnd;
+    fn log_end(&mut self) -> WalExitFuture;
 }
 
 pub(super) fn open(
     disk: &Arc<dyn Disk>,
     random: &Random,
     driver: &mut dyn StorageDriver,
-    recovery: Option<&Recovery>,
+    recovery: Option<&ForcedRecovery>,
 ) -> Result<(Wal, Store, StorageHandle), NodeError> {
     refuse_without_log(&**disk)?;
     let (wal, mut writer, recovered) = Wal::open(disk.clone(), driver.log_options(draw_from(random)))?;
@@ -168,7 +168,7 @@ mod tests {
             StorageHandle::spawn_thread(keeper)
         }
 
-        fn log_end(&mut self) -> LogEnd {
+        fn log_end(&mut self) -> WalExitFuture {
             Box::pin(std::future::ready(Ok(())))
         }
     }

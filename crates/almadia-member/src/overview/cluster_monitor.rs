@@ -37,12 +37,12 @@ const APPLIED_PAUSE: Duration = Duration::from_millis(5);
 /// Monitors all members until it is dropped, which closes its pipes.
 pub struct ClusterMonitor {
     member: Member,
-    lines: BTreeMap<MemberId, Line>,
+    lines: BTreeMap<MemberId, MonitorConnection>,
 }
 
 /// The pipe to one member, and its last report.
 #[derive(Default)]
-struct Line {
+struct MonitorConnection {
     pipe: Option<Pipe>,
     number: u64,
     known: ReportOptions,
@@ -64,7 +64,7 @@ impl Member {
         if id == self.id() {
             return;
         }
-        let mut line = Line::default();
+        let mut line = MonitorConnection::default();
         loop {
             let members = self.inner.consensus.members();
             let Some(peer) = members.iter().find(|one| one.id == id) else {
@@ -130,7 +130,7 @@ impl ClusterMonitor {
     }
 }
 
-impl Line {
+impl MonitorConnection {
     /// Sends a status request and records the response, if any.
     async fn ask(mut self, network: Arc<dyn PeerNetwork>, address: PeerAddress) -> Self {
         let began = Instant::now();

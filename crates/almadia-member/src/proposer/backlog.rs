@@ -3,7 +3,7 @@
 //! While all queued commands fit into one batch, order does not matter and the backlog is a plain list. Under overload,
 //! the commands move into the [`FairQueue`]. The backlog uses no clock, lock or task.
 
-use super::window::Capacity;
+use super::window::WindowCapacity;
 use crate::fair_queue::{ClientId, FairQueue};
 use almadia_command::Priority;
 use almadia_store::{MemoryPlan, MemoryShare, PagingBudget};
@@ -37,7 +37,7 @@ const VISITED_KEY_BYTES: u64 = 16;
 const CHEAP_KEYS_MAX: u64 = 2048;
 
 #[derive(Debug)]
-pub(super) struct Queued<T> {
+pub(super) struct QueuedCommand<T> {
     pub(super) priority: Priority,
     pub(super) client: ClientId,
     pub(super) bytes: u64,
@@ -45,7 +45,7 @@ pub(super) struct Queued<T> {
     pub(super) command: T,
 }
 
-impl<T> Queued<T> {
+impl<T> QueuedCommand<T> {
     fn is_costly(&self) -> bool {
         self.visited_keys > CHEAP_KEYS_MAX
     }
@@ -54,9 +54,9 @@ impl<T> Queued<T> {
 /// The queued commands. At least one of `list` and `fair` is empty.
 #[derive(Debug)]
 pub(super) struct Backlog<T> {
-    list: Vec<Queued<T>>,
+    list: Vec<QueuedCommand<T>>,
     list_bytes: u64,
-    fair: FairQueue<Queued<T>>,
+    fair: FairQueue<QueuedCommand<T>>,
     awaited_count: usize,
     last_user: Option<u64>,
     has_changed_user: bool,
@@ -117,7 +117,7 @@ impl<T> Backlog<T> {
     }
 
     /// Adds a command. Returns the commands that must be rejected, which may include the new one.
-    pub(super) fn push(&mut self, queued: Queued<T>) -> Vec<Queued<T>> {
+    pub(super) fn push(&mut self, queued: QueuedCommand<T>) -> Vec<QueuedCommand<T>> {
         if queued.client != ClientId::CLUSTER {
             let last_user = self.last_user.replace(queued.client.user);
             self.has_changed_user |= last_user.is_some_and(|user| user != queued.client.user);
@@ -136,9 +136,9 @@ impl<T> Backlog<T> {
     /// use no capacity.
     pub(super) fn take(
         &mut self,
-        capacity: &mut Capacity,
-        batch: &mut Vec<Queued<T>>,
-        is_void: impl Fn(&Queued<T>) -> bool,
+        capacity: &mut WindowCapacity,
+        batch: &mut Vec<QueuedCommand<T>>,
+        is_void: impl Fn(&QueuedCommand<T>) -> bool,
     ) {
         assert!(batch.is_empty(), "the last batch has been sent");
         let mut after_list = *capacity;
@@ -194,8 +194,8 @@ mod tests {
     use super::*;
     use crate::proposer::window::SendWindow;
 
-    fn queued(connection: u64, bytes: u64) -> Queued<()> {
-        Queued {
+    fn queued(connection: u64, bytes: u64) -> QueuedCommand<()> {
+        QueuedCommand {
             priority: Priority::Normal,
             client: ClientId::new("", connection),
             bytes,
@@ -204,7 +204,7 @@ mod tests {
         }
     }
 
-    fn connections(commands: &[Queued<()>]) -> Vec<u64> {
+    fn connections(commands: &[QueuedCommand<()>]) -> Vec<u64> {
         commands.iter().map(|queued| queued.client.connection).collect()
     }
 
@@ -253,7 +253,7 @@ mod tests {
             for _ in 0..3 {
                 assert!(
                     backlog
-                        .push(Queued {
+                        .push(QueuedCommand {
                             visited_keys: u64::MAX,
                             ..queued(1, 100)
                         })

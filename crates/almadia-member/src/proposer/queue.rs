@@ -1,6 +1,6 @@
 //! Queues commands for the proposer, and waits for their outcomes.
 
-use super::backlog::{Backlog, Queued};
+use super::backlog::{Backlog, QueuedCommand};
 use crate::admission::{Admission, WriteClass};
 use crate::fair_queue::ClientId;
 use crate::member::{AppliedCommand, ProposeError};
@@ -31,13 +31,13 @@ pub(super) struct QueuedProposal {
 
 /// The state that the callers share with the proposer.
 #[derive(Debug, Default)]
-pub(super) struct Inbox {
+pub(super) struct ProposerInbox {
     backlog: Mutex<Backlog<QueuedProposal>>,
     pub(super) admission: Arc<Admission>,
     pub(super) window_bytes: Gauge,
 }
 
-impl Inbox {
+impl ProposerInbox {
     pub(super) fn backlog(&self) -> MutexGuard<'_, Backlog<QueuedProposal>> {
         self.backlog
             .lock()
@@ -67,7 +67,7 @@ impl From<ProposeError> for ProposalFailure {
 /// Proposes single commands and waits for their outcomes. Cheap to clone.
 #[derive(Clone)]
 pub struct ProposalQueue {
-    pub(super) inbox: Arc<Inbox>,
+    pub(super) inbox: Arc<ProposerInbox>,
     /// Wakes the proposer, which exits when the last clone is dropped.
     pub(super) wake: mpsc::Sender<()>,
     pub(super) timeout: Duration,
@@ -178,7 +178,7 @@ impl ProposalQueue {
         class: WriteClass,
     ) -> oneshot::Receiver<ProposalResult> {
         let (tx, rx) = oneshot::channel();
-        let queued = Queued {
+        let queued = QueuedCommand {
             priority: class.priority,
             client,
             bytes: bytes.len() as u64,

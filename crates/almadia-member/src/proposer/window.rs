@@ -75,21 +75,21 @@ struct InFlightBatch {
     tickets: RangeInclusive<Ticket>,
     bytes: u64,
     /// The latency measurement, which is taken for only one batch per round.
-    timing: Option<Timing>,
+    timing: Option<BatchTiming>,
     /// When the batch was sent, if it has a costly command.
     costly_since: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Timing {
+struct BatchTiming {
     sent_at: Instant,
-    capacity: Capacity,
+    capacity: WindowCapacity,
     is_probe: bool,
 }
 
 /// The window capacity available to the next batch.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Capacity {
+pub(super) struct WindowCapacity {
     window: u64,
     used: u64,
     is_shared: bool,
@@ -99,12 +99,12 @@ pub(super) struct Capacity {
     has_costly: bool,
 }
 
-impl Capacity {
+impl WindowCapacity {
     pub(super) fn has_costly_turn(&self) -> bool {
         !self.is_shared || !(self.is_costly_blocked || self.has_costly)
     }
 
-    /// Like [`Capacity::admit`], for a costly command that is allowed to be sent now.
+    /// Like [`WindowCapacity::admit`], for a costly command that is allowed to be sent now.
     pub(super) fn admit_costly(&mut self, bytes: u64, is_sparse: bool) -> bool {
         let is_admitted = self.admit(bytes, is_sparse);
         self.has_costly |= is_admitted;
@@ -139,7 +139,7 @@ impl SendWindow {
     }
 
     /// Returns the next batch's capacity at cluster time `time_ms`. `is_shared` is true if several users are writing.
-    pub(super) fn capacity(&mut self, time_ms: u64, backlog_bytes: u64, is_shared: bool) -> Capacity {
+    pub(super) fn capacity(&mut self, time_ms: u64, backlog_bytes: u64, is_shared: bool) -> WindowCapacity {
         let period = time_ms / PROBE_PERIOD_MS;
         if std::mem::replace(&mut self.period, period) != period {
             self.begin_period();
@@ -150,7 +150,7 @@ impl SendWindow {
         };
         let for_latency = (self.last_latency.as_millis() as u64).saturating_mul(BYTES_PER_MS_MIN);
         let window = self.bytes.max(bytes_min).max(for_latency).min(BYTES_MAX);
-        Capacity {
+        WindowCapacity {
             window: if self.is_probing { 1 } else { window },
             used: self.in_flight_bytes(),
             is_shared,
@@ -161,7 +161,7 @@ impl SendWindow {
     }
 
     /// Records a sent batch and the remaining capacity.
-    pub(super) fn sent(&mut self, tickets: RangeInclusive<Ticket>, capacity: Capacity, now: Instant) {
+    pub(super) fn sent(&mut self, tickets: RangeInclusive<Ticket>, capacity: WindowCapacity, now: Instant) {
         let before = self.in_flight_bytes();
         let is_probe = self.is_probing && before == 0;
         let is_timed = is_probe || self.flights.iter().all(|flight| flight.timing.is_none());
@@ -171,7 +171,7 @@ impl SendWindow {
                 tickets,
                 bytes: capacity.used - before,
                 costly_since: capacity.has_costly.then_some(now),
-                timing: is_timed.then_some(Timing {
+                timing: is_timed.then_some(BatchTiming {
                     sent_at: now,
                     capacity,
                     is_probe,
@@ -227,7 +227,7 @@ impl SendWindow {
         }
     }
 
-    fn end_round(&mut self, timing: Timing, latency: Duration) {
+    fn end_round(&mut self, timing: BatchTiming, latency: Duration) {
         self.rounds = self.rounds.saturating_add(1);
         self.last_latency = latency;
         // A loaded batch must not raise the idle latency, or the window would feed on its own delay.
@@ -239,7 +239,7 @@ impl SendWindow {
         let Some(idle) = self.idle_latency().filter(|_| !timing.is_probe) else {
             return;
         };
-        let (target, Capacity { window, used, .. }) = (2 * idle + LATENCY_SLACK, timing.capacity);
+        let (target, WindowCapacity { window, used, .. }) = (2 * idle + LATENCY_SLACK, timing.capacity);
         if latency > target {
             let factor = target.div_duration_f64(latency).max(0.5);
             self.bytes = (self.bytes as f64 * factor) as u64;

@@ -20,11 +20,11 @@ pub(super) struct Watermark(u64);
 
 pub(super) struct PendingReads {
     pub(super) timeout: Duration,
-    queue: Mutex<Queue>,
+    queue: Mutex<PendingReadsState>,
 }
 
 #[derive(Default)]
-struct Queue {
+struct PendingReadsState {
     reads: VecDeque<(Instant, oneshot::Sender<ReadResult>)>,
     /// The number of reads that have left the queue.
     completed: u64,
@@ -119,12 +119,12 @@ impl PendingReads {
         self.complete(self.begin_round().0, Err(ReadError::Stopped));
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+    fn queue(&self) -> MutexGuard<'_, PendingReadsState> {
         self.queue.lock().expect("no panic while the reads are locked")
     }
 }
 
-impl Queue {
+impl PendingReadsState {
     fn count_below(&self, watermark: Watermark) -> usize {
         watermark.0.saturating_sub(self.completed) as usize
     }

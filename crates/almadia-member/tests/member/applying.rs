@@ -6,7 +6,7 @@ use almadia_command::{
 };
 use almadia_consensus::ApplyThread;
 use almadia_member::{HealthProblem, Member};
-use almadia_test_cluster::{SyncTime, TestCluster, TestStorage, get, put};
+use almadia_test_cluster::{SyncLatency, TestCluster, TestStorage, get, put};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const KEYS: u64 = 300;
 
 /// Returns a cluster with [`KEYS`] keys, its leader, a follower, and the leader's apply time for a full key scan.
-async fn start() -> (TestCluster, Member, Member, SyncTime) {
-    let (world, mut times) = (TestCluster::new(3), BTreeMap::<MemberId, SyncTime>::new());
+async fn start() -> (TestCluster, Member, Member, SyncLatency) {
+    let (world, mut times) = (TestCluster::new(3), BTreeMap::<MemberId, SyncLatency>::new());
     for id in world.ids() {
         let time = times.entry(id).or_default().clone();
         let tasks = TestStorage::with_apply_pace(Arc::new(move |cost, thread| {

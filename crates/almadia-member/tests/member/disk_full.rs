@@ -242,7 +242,7 @@ async fn full_follower_disk_does_not_affect_other_members() {
     assert!(full.log_waits_for_room() && full.view().get(b"before").is_some());
 
     // After a power loss now, its disk still has everything that it ever acknowledged: it starts and catches up.
-    let after = disk.after_power_loss(almadia_disk::Loss::DropUnsynced);
+    let after = disk.after_power_loss(almadia_disk::PowerLossMode::DropUnsynced);
     let (wal, ..) = almadia_wal::Wal::open(
         std::sync::Arc::new(after),
         almadia_wal::Options::new(Box::new(|| 77), Box::new(|error| panic!("{error}"))),

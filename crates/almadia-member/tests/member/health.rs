@@ -4,7 +4,7 @@ use crate::captured_log::CapturedLog;
 use almadia_command::{MemberId, Term};
 use almadia_disk::Disk;
 use almadia_member::{HealthProblem, Member};
-use almadia_test_cluster::{SyncTime, TestCluster, TestStorage, get, put};
+use almadia_test_cluster::{SyncLatency, TestCluster, TestStorage, get, put};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -16,7 +16,7 @@ const HUNG: Duration = Duration::from_secs(3600);
 
 struct Cluster {
     world: TestCluster,
-    sync_times: BTreeMap<MemberId, SyncTime>,
+    sync_times: BTreeMap<MemberId, SyncLatency>,
     leader: MemberId,
     followers: Vec<MemberId>,
     term: Term,
@@ -27,7 +27,7 @@ impl Cluster {
         let (world, mut sync_times) = (TestCluster::new(size), BTreeMap::new());
         world.set_round_trip(round_trip);
         for id in world.ids() {
-            let sync_time: &SyncTime = sync_times.entry(id).or_default();
+            let sync_time: &SyncLatency = sync_times.entry(id).or_default();
             world
                 .start_with(id, TestStorage::with_sync_time(sync_time.clone()))
                 .await;

@@ -1,7 +1,7 @@
 //! Tests which data survives a quorum loss in snapshots and with `--force-new-cluster`.
 
 use almadia_command::{ClusterId, MemberId, Range};
-use almadia_disk::{Loss, MemDisk};
+use almadia_disk::{MemDisk, PowerLossMode};
 use almadia_identity::Identity;
 use almadia_member::Member;
 use almadia_member::node::ForceNewCluster;
@@ -229,7 +229,11 @@ async fn recovery_survives_interruption_at_any_point() {
     let recording = survivor.disk.recording().unwrap();
     let mut decided_count = 0;
     for step in 0..=recording.steps() {
-        for loss in [Loss::KeepAll, Loss::DropUnsynced, Loss::Seeded(step as u64)] {
+        for loss in [
+            PowerLossMode::KeepAll,
+            PowerLossMode::DropUnsynced,
+            PowerLossMode::Seeded(step as u64),
+        ] {
             for is_set in [true, false] {
                 let disk = recording.image_at_step(step, loss);
                 let survivor = Survivor { id, disk };

@@ -231,7 +231,7 @@ async fn move_leader_transfers_leadership_to_a_voter() {
 }
 
 /// A cluster with random membership changes.
-struct Churn {
+struct ChurnCluster {
     world: TestCluster,
     rng: TestRng,
     /// The running members.
@@ -242,7 +242,7 @@ struct Churn {
     puts: u64,
 }
 
-impl Churn {
+impl ChurnCluster {
     async fn new(seed: u64) -> Self {
         let world = TestCluster::new(3);
         world.start_all().await;
@@ -399,7 +399,7 @@ fn random_membership_changes_converge() {
             .unwrap();
         println!("seed {seed}");
         runtime.block_on(async {
-            let mut churn = Churn::new(seed).await;
+            let mut churn = ChurnCluster::new(seed).await;
             for _ in 0..25 {
                 churn.step().await;
             }

@@ -4,7 +4,7 @@ use crate::catching_up::{VALUE_BYTES, noise};
 use almadia_command::{Compact, DeleteRange, Kind, Put};
 use almadia_consensus::Lane;
 use almadia_member::Member;
-use almadia_test_cluster::{SyncTime, TestCluster, TestStorage, drop_log, get};
+use almadia_test_cluster::{SyncLatency, TestCluster, TestStorage, drop_log, get};
 use bytes::Bytes;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -41,7 +41,7 @@ enum DiskFailure {
 
 /// Checks that writing five times the volume size fails no put, and that the follower catches up afterwards.
 async fn outlasts(sickness: DiskFailure) {
-    let (world, sync_time) = (TestCluster::new(3), SyncTime::default());
+    let (world, sync_time) = (TestCluster::new(3), SyncLatency::default());
     let [sick, one, other] = world.ids()[..] else {
         unreachable!()
     };

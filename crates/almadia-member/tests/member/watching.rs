@@ -7,13 +7,13 @@ use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 
 /// A watcher of all keys from the first revision, and the events that it received.
-struct Follower {
+struct RecordingWatcher {
     watches: Watches,
     told: Vec<(i64, u32)>,
     compacted: Option<i64>,
 }
 
-impl Follower {
+impl RecordingWatcher {
     fn on(member: &Member) -> Self {
         let mut watches = member.watches().watches();
         watches.add(Watch {
@@ -81,10 +81,10 @@ async fn watch_delivers_events_exactly_once_across_leader_change() {
     let world = TestCluster::new(3);
     world.start_all().await;
     let old = world.leader().await;
-    let mut followers: Vec<Follower> = world
+    let mut followers: Vec<RecordingWatcher> = world
         .ids()
         .iter()
-        .map(|id| Follower::on(&world.member(*id)))
+        .map(|id| RecordingWatcher::on(&world.member(*id)))
         .collect();
     write(&world.member(old), 20).await;
     world.isolate(old, true);
@@ -115,14 +115,14 @@ async fn purge_beyond(member: &Member, index: LogIndex) {
 }
 
 /// Isolates a member while the others purge their logs, so that it must catch up from a snapshot.
-async fn after_a_snapshot(compact: bool) -> (Follower, i64) {
+async fn after_a_snapshot(compact: bool) -> (RecordingWatcher, i64) {
     let world = TestCluster::new(3);
     world.start_all().await;
     let leader = world.leader().await;
     let late = others(&world, leader)[0];
     let member = world.member(late);
     let before = write(&member, 10).await;
-    let mut follower = Follower::on(&member);
+    let mut follower = RecordingWatcher::on(&member);
     follower.read_to(before).await;
     world.isolate(late, true);
     let leading = world.member(leader);

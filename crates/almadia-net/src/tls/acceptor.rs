@@ -2,10 +2,10 @@
 
 use super::certificate::CertificateInfo;
 use super::pem::ConfiguredFile;
-use super::reload::{Contents, Refresh, Reloadable};
+use super::reload::{FileContents, Refresh, Reloadable};
 use super::settings::{TlsError, TlsFiles, TlsSettings};
-use super::trust::{self, Rules};
-use super::validity::Validity;
+use super::trust::{self, AllowedNames};
+use super::validity::ValidityPeriods;
 use super::{connector, san_check, suites};
 use std::io;
 use std::net::IpAddr;
@@ -62,7 +62,7 @@ impl Acceptor {
         settings: &TlsSettings,
         protocols: &[&[u8]],
     ) -> Result<Self, TlsError> {
-        let (rules, settings) = (Rules::of(&files)?, settings.clone());
+        let (rules, settings) = (AllowedNames::of(&files)?, settings.clone());
         let protocols: Vec<Vec<u8>> = protocols.iter().map(|protocol| protocol.to_vec()).collect();
         let sources = sources(&files);
         let set = files.clone();
@@ -184,9 +184,9 @@ fn sources(files: &TlsFiles) -> Vec<ConfiguredFile> {
 fn server_config(
     files: &TlsFiles,
     settings: &TlsSettings,
-    rules: &Rules,
-    contents: &Contents,
-) -> Result<(ServerConfig, Validity), TlsError> {
+    rules: &AllowedNames,
+    contents: &FileContents,
+) -> Result<(ServerConfig, ValidityPeriods), TlsError> {
     let provider = suites::provider(settings);
     let get = |name: &str| contents.get(&files.flag(name));
     let (Some(certificate), Some(key)) = (get("cert-file"), get("key-file")) else {
@@ -212,7 +212,10 @@ fn server_config(
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
     }
-    Ok((config, Validity::read(Some(certificate), get("trusted-ca-file"))?))
+    Ok((
+        config,
+        ValidityPeriods::read(Some(certificate), get("trusted-ca-file"))?,
+    ))
 }
 
 /// Converts a rustls error.

@@ -6,7 +6,7 @@
 //! validates the path.
 
 use super::certificate::CertificateInfo;
-use super::names::{self, Constraints};
+use super::names::{self, CaNameConstraints};
 use super::revocation::Revocations;
 use super::signature::{self, SignatureError};
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
@@ -39,7 +39,7 @@ const RULES: [Oid<'static>; 5] = [
 
 /// The role of the party that presents a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum TlsRole {
     /// The TLS server.
     Server,
     /// The TLS client.
@@ -49,17 +49,17 @@ pub(super) enum Role {
 /// A rejection reason for which rustls has no error variant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Reason(pub(super) String);
+pub(super) struct ChainRejection(pub(super) String);
 
-impl From<Reason> for Error {
-    fn from(reason: Reason) -> Self {
+impl From<ChainRejection> for Error {
+    fn from(reason: ChainRejection) -> Self {
         Self::InvalidCertificate(CertificateError::Other(OtherError(std::sync::Arc::new(reason))))
     }
 }
 
 /// The trust anchors and their revocation lists.
 #[derive(Debug)]
-pub(super) struct Authorities {
+pub(super) struct TrustStore {
     trusted: Vec<TrustedCertificate>,
     revoked: Revocations,
     algorithms: WebPkiSupportedAlgorithms,
@@ -72,7 +72,7 @@ struct TrustedCertificate {
     certificate: CertificateDer<'static>,
 }
 
-impl Authorities {
+impl TrustStore {
     /// Creates a trust store, skipping certificates that cannot be parsed.
     pub(super) fn new(
         certificates: Vec<CertificateDer<'static>>,
@@ -80,7 +80,7 @@ impl Authorities {
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Self {
         let trusted = certificates.into_iter().filter_map(|certificate| {
-            let subject = Link::read(&certificate).ok()?.subject().to_vec();
+            let subject = ChainCertificate::read(&certificate).ok()?.subject().to_vec();
             Some(TrustedCertificate { subject, certificate })
         });
         Self {
@@ -105,20 +105,27 @@ impl Authorities {
         &self,
         certificate: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
-        role: Role,
+        role: TlsRole,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let shown = Link::read(certificate)?;
+        let shown = ChainCertificate::read(certificate)?;
         shown.check(now)?;
         shown.check_key()?;
-        let others: Vec<Link<'_>> = others.iter().filter_map(|other| Link::read(other).ok()).collect();
-        let issuers: Vec<&[u8]> = others.iter().chain([&shown]).map(Link::issuer).collect();
+        let others: Vec<ChainCertificate<'_>> = others
+            .iter()
+            .filter_map(|other| ChainCertificate::read(other).ok())
+            .collect();
+        let issuers: Vec<&[u8]> = others
+            .iter()
+            .chain([&shown])
+            .map(ChainCertificate::issuer)
+            .collect();
         let near = |trusted: &&TrustedCertificate| issuers.contains(&trusted.subject.as_slice());
         let roots = self.trusted.iter().filter(near);
-        let roots: Vec<Link<'_>> = roots
-            .filter_map(|trusted| Link::read(&trusted.certificate).ok())
+        let roots: Vec<ChainCertificate<'_>> = roots
+            .filter_map(|trusted| ChainCertificate::read(&trusted.certificate).ok())
             .collect();
-        let mut search = Search {
+        let mut search = ChainSearch {
             roots: &roots,
             others: &others,
             revoked: &self.revoked,
@@ -146,7 +153,7 @@ impl Authorities {
 
 /// Checks that a certificate is valid for a host.
 pub(super) fn verify_host(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(), Error> {
-    let link = Link::read(certificate)?;
+    let link = ChainCertificate::read(certificate)?;
     if names::is_for(&link.read, host) {
         return Ok(());
     }
@@ -160,21 +167,21 @@ pub(super) fn verify_host(certificate: &CertificateDer<'_>, host: &ServerName<'_
 }
 
 /// A depth-first search for a valid chain.
-struct Search<'a> {
-    roots: &'a [Link<'a>],
-    others: &'a [Link<'a>],
+struct ChainSearch<'a> {
+    roots: &'a [ChainCertificate<'a>],
+    others: &'a [ChainCertificate<'a>],
     revoked: &'a Revocations,
     algorithms: WebPkiSupportedAlgorithms,
-    role: Role,
+    role: TlsRole,
     now: UnixTime,
     signatures_left: u32,
     /// The reason why a candidate chain was rejected.
     hint: Option<Error>,
 }
 
-impl<'a> Search<'a> {
+impl<'a> ChainSearch<'a> {
     /// Extends the chain from the leaf upwards. Returns true if it reaches a trust anchor.
-    fn grow(&mut self, chain: &mut Vec<&'a Link<'a>>) -> bool {
+    fn grow(&mut self, chain: &mut Vec<&'a ChainCertificate<'a>>) -> bool {
         let child = chain[chain.len() - 1];
         for (parents, is_root) in [(self.roots, true), (self.others, false)] {
             for parent in parents.iter().filter(|parent| parent.subject() == child.issuer()) {
@@ -212,8 +219,8 @@ impl<'a> Search<'a> {
     /// Checks that `parent` is allowed to sign `child` and did so. `between` is the number of CAs below `parent`.
     fn check_parent(
         &self,
-        child: &Link<'_>,
-        parent: &Link<'_>,
+        child: &ChainCertificate<'_>,
+        parent: &ChainCertificate<'_>,
         between: usize,
         is_root: bool,
     ) -> Result<(), Error> {
@@ -230,18 +237,18 @@ impl<'a> Search<'a> {
     }
 
     /// Checks key usages, name constraints and revocations for a complete chain.
-    fn accept(&self, chain: &[&Link<'_>]) -> Result<(), Error> {
+    fn accept(&self, chain: &[&ChainCertificate<'_>]) -> Result<(), Error> {
         for (at, link) in chain.iter().enumerate() {
             if !link.serves(self.role) {
                 let purpose = match self.role {
-                    Role::Server => "serverAuth",
-                    Role::Client => "clientAuth",
+                    TlsRole::Server => "serverAuth",
+                    TlsRole::Client => "clientAuth",
                 };
                 return Err(link.refused(&format!(
                     "cannot be used for this connection: its extended key usage lacks {purpose}"
                 )));
             }
-            if let Some(constraints) = Constraints::of(&link.read) {
+            if let Some(constraints) = CaNameConstraints::of(&link.read) {
                 for below in &chain[..at] {
                     let checked = constraints.check(&below.read);
                     checked.map_err(|name| {
@@ -260,12 +267,12 @@ impl<'a> Search<'a> {
 }
 
 /// A certificate in a chain.
-pub(super) struct Link<'a> {
+pub(super) struct ChainCertificate<'a> {
     pub(super) der: &'a [u8],
     pub(super) read: X509Certificate<'a>,
 }
 
-impl<'a> Link<'a> {
+impl<'a> ChainCertificate<'a> {
     fn read(certificate: &'a CertificateDer<'_>) -> Result<Self, Error> {
         let unreadable = || Error::InvalidCertificate(CertificateError::BadEncoding);
         let (rest, read) = X509Certificate::from_der(certificate).map_err(|_| unreadable())?;
@@ -302,7 +309,7 @@ impl<'a> Link<'a> {
     }
 
     pub(super) fn refused(&self, what: &str) -> Error {
-        Reason(format!("the certificate {} {what}", self.name())).into()
+        ChainRejection(format!("the certificate {} {what}", self.name())).into()
     }
 
     /// Returns true if both certificates belong to the same CA, regardless of issuer. This detects cross-signing loops.
@@ -385,7 +392,7 @@ impl<'a> Link<'a> {
     }
 
     /// Returns the error for an invalid signature by `parent`.
-    fn unsigned(&self, parent: &Link<'_>, bad: SignatureError) -> Error {
+    fn unsigned(&self, parent: &ChainCertificate<'_>, bad: SignatureError) -> Error {
         match bad {
             SignatureError::Algorithm => self.refused(
                 "uses an insecure or unsupported signature algorithm, such as SHA-1; reissue it with SHA-256",
@@ -409,14 +416,14 @@ impl<'a> Link<'a> {
     }
 
     /// Returns true if the extended key usage allows `role`, or is absent.
-    fn serves(&self, role: Role) -> bool {
+    fn serves(&self, role: TlsRole) -> bool {
         let usage = self.read.extended_key_usage().ok().flatten();
         usage.is_none_or(|usage| {
             let usage: &ExtendedKeyUsage<'_> = usage.value;
             usage.any
                 || match role {
-                    Role::Server => usage.server_auth,
-                    Role::Client => usage.client_auth,
+                    TlsRole::Server => usage.server_auth,
+                    TlsRole::Client => usage.client_auth,
                 }
         })
     }

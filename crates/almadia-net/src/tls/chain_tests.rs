@@ -2,7 +2,7 @@
 //!
 //! `scripts/certificates/main.go` generates the test certificates.
 
-use super::chain::{Authorities, Role, verify_host};
+use super::chain::{TlsRole, TrustStore, verify_host};
 use super::revocation::Revocations;
 use super::settings::TlsSettings;
 use super::suites;
@@ -32,11 +32,11 @@ fn verdict(
     host: &str,
 ) -> Result<(), Error> {
     let algorithms = suites::provider(&TlsSettings::default()).signature_verification_algorithms;
-    let authorities = Authorities::new(trusted, Revocations::default(), algorithms);
+    let authorities = TrustStore::new(trusted, Revocations::default(), algorithms);
     if host == "-" {
-        return authorities.verify(&shown[0], &shown[1..], Role::Client, NOW);
+        return authorities.verify(&shown[0], &shown[1..], TlsRole::Client, NOW);
     }
-    authorities.verify(&shown[0], &shown[1..], Role::Server, NOW)?;
+    authorities.verify(&shown[0], &shown[1..], TlsRole::Server, NOW)?;
     verify_host(&shown[0], &ServerName::try_from(host).unwrap())
 }
 

@@ -3,11 +3,11 @@
 //! A server is trusted if it presents a certificate from a trusted CA for the dialed host. Errors include advice.
 
 use super::pem::ConfiguredFile;
-use super::reload::{Contents, Refresh, Reloadable};
+use super::reload::{FileContents, Refresh, Reloadable};
 use super::settings::{TlsError, TlsFiles, TlsSettings};
 use super::suites;
-use super::trust::{self, NoVerifier, Rules};
-use super::validity::Validity;
+use super::trust::{self, AllowedNames, NoVerifier};
+use super::validity::ValidityPeriods;
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -61,7 +61,7 @@ pub struct ClientFiles {
 /// Why a handshake failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
-pub struct NotConnected {
+pub struct TlsConnectError {
     /// A one-line error message with advice.
     pub reason: String,
 }
@@ -70,7 +70,7 @@ impl Connector {
     /// Creates a connector for peers. It presents this member's certificate and trusts the configured CA file or, as in
     /// etcd, the system's CAs. With auto-TLS, no CA is checked.
     pub(super) fn for_peers(files: &TlsFiles, settings: &TlsSettings) -> Result<Self, TlsError> {
-        let (rules, settings) = (Rules::of(files)?, settings.clone());
+        let (rules, settings) = (AllowedNames::of(files)?, settings.clone());
         let shown = match (&files.client_certificate, &files.client_key) {
             (Some(certificate), Some(key)) => Some(("client-cert-file", certificate, "client-key-file", key)),
             _ => files
@@ -80,7 +80,7 @@ impl Connector {
                 .map(|(certificate, key)| ("cert-file", certificate, "key-file", key)),
         };
         let trusted = files.trusted_ca.clone().or_else(system_bundle);
-        let flags = Flags {
+        let flags = TlsFlagNames {
             shown: shown.map(|(certificate, _, key, _)| (files.flag(certificate), files.flag(key))),
             trusted: match &trusted {
                 _ if files.is_automatic => TrustSource::Anybody,
@@ -147,13 +147,18 @@ impl Connector {
             Trust::Anybody => None,
         };
         sources.extend(bundle.as_ref().map(|path| ConfiguredFile::new("--cacert", path)));
-        let flags = Flags {
+        let flags = TlsFlagNames {
             shown,
             trusted: bundle.map_or(TrustSource::Anybody, |_| TrustSource::File("--cacert".to_owned())),
             revoked: None,
         };
         let live = Reloadable::open(sources, move |contents| {
-            client_config(&flags, &TlsSettings::default(), &Rules::default(), contents)
+            client_config(
+                &flags,
+                &TlsSettings::default(),
+                &AllowedNames::default(),
+                contents,
+            )
         })?;
         // Unlike a member, a client has nothing else to do.
         match live.problems().into_iter().next() {
@@ -176,13 +181,13 @@ impl Connector {
     /// Performs the handshake, and verifies the certificate against `host`, a DNS name or IP address.
     ///
     /// # Errors
-    /// [`NotConnected`] if the handshake fails. The caller must apply a timeout.
+    /// [`TlsConnectError`] if the handshake fails. The caller must apply a timeout.
     pub async fn connect<IO>(
         &self,
         host: &str,
         io: IO,
         protocols: &[&[u8]],
-    ) -> Result<Box<TlsStream<IO>>, NotConnected>
+    ) -> Result<Box<TlsStream<IO>>, TlsConnectError>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
@@ -205,14 +210,14 @@ impl Refresh for Connector {
 ///
 /// # Errors
 /// Fails if the host is neither a DNS name nor an IP address.
-pub fn server_name(host: &str) -> Result<ServerName<'static>, NotConnected> {
-    ServerName::try_from(host.to_owned()).map_err(|_| NotConnected {
+pub fn server_name(host: &str) -> Result<ServerName<'static>, TlsConnectError> {
+    ServerName::try_from(host.to_owned()).map_err(|_| TlsConnectError {
         reason: format!("{host} is not a valid host name or IP address"),
     })
 }
 
 /// The names of the command-line flags that configure the TLS files.
-struct Flags {
+struct TlsFlagNames {
     shown: Option<(String, String)>,
     trusted: TrustSource,
     revoked: Option<String>,
@@ -229,11 +234,11 @@ enum TrustSource {
 }
 
 fn client_config(
-    flags: &Flags,
+    flags: &TlsFlagNames,
     settings: &TlsSettings,
-    rules: &Rules,
-    contents: &Contents,
-) -> Result<(ClientConfig, Validity), TlsError> {
+    rules: &AllowedNames,
+    contents: &FileContents,
+) -> Result<(ClientConfig, ValidityPeriods), TlsError> {
     let provider: Arc<CryptoProvider> = suites::provider(settings);
     let get = |flag: &Option<String>| flag.as_ref().and_then(|flag| contents.get(flag));
     let builder = ClientConfig::builder_with_provider(provider.clone())
@@ -269,7 +274,7 @@ fn client_config(
     };
     Ok((
         config,
-        Validity::read(shown.map(|(certificate, _)| certificate), trusted)?,
+        ValidityPeriods::read(shown.map(|(certificate, _)| certificate), trusted)?,
     ))
 }
 
@@ -280,13 +285,13 @@ pub(super) fn system_bundle() -> Option<PathBuf> {
     named.into_iter().chain(usual).find(|path| Path::is_file(path))
 }
 
-fn not_connected(error: &io::Error, host: &str) -> NotConnected {
+fn not_connected(error: &io::Error, host: &str) -> TlsConnectError {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let reason = tls.map_or_else(
         || format!("the server closed the connection during the TLS handshake ({error})"),
         |error| wording(error, host),
     );
-    NotConnected { reason }
+    TlsConnectError { reason }
 }
 
 /// Formats a rustls error for a client that dialed `host`.

@@ -25,7 +25,7 @@ mod trust;
 mod validity;
 
 pub use acceptor::{AcceptedStream, Acceptor, HandshakeFailure};
-pub use connector::{ClientFiles, Connector, NotConnected, Trust, server_name, wording};
+pub use connector::{ClientFiles, Connector, TlsConnectError, Trust, server_name, wording};
 pub use pem::FileError;
 pub use settings::{Scope, TlsError, TlsFiles, TlsSettings};
 pub use suites::{CipherSuite, Version};

@@ -51,9 +51,9 @@ fn alternatives<'a, 'b>(certificate: &'b X509Certificate<'a>) -> &'b [GeneralNam
 }
 
 /// The name constraints of a CA.
-pub(super) struct Constraints<'a, 'b>(&'b NameConstraints<'a>);
+pub(super) struct CaNameConstraints<'a, 'b>(&'b NameConstraints<'a>);
 
-impl<'a, 'b> Constraints<'a, 'b> {
+impl<'a, 'b> CaNameConstraints<'a, 'b> {
     pub(super) fn of(certificate: &'b X509Certificate<'a>) -> Option<Self> {
         let mut extensions = certificate.extensions().iter();
         extensions.find_map(|extension| match extension.parsed_extension() {
@@ -68,14 +68,15 @@ impl<'a, 'b> Constraints<'a, 'b> {
         let has_subject = below.subject.iter_rdn().next().is_some();
         let subject = has_subject.then_some(&subject);
         for name in alternatives(below).iter().chain(subject) {
-            let lies_in = |subtrees: &Option<Vec<GeneralSubtree<'_>>>, side: Side| -> Option<bool> {
-                let found = subtrees.iter().flatten();
-                // Subtrees of another kind do not concern this name.
-                let found = found.filter_map(|subtree| lies_in(name, &subtree.base, side));
-                found.reduce(|one, other| one || other)
-            };
-            let is_permitted = lies_in(&self.0.permitted_subtrees, Side::Permitted) != Some(false);
-            if !is_permitted || lies_in(&self.0.excluded_subtrees, Side::Excluded) == Some(true) {
+            let lies_in =
+                |subtrees: &Option<Vec<GeneralSubtree<'_>>>, side: ConstraintKind| -> Option<bool> {
+                    let found = subtrees.iter().flatten();
+                    // Subtrees of another kind do not concern this name.
+                    let found = found.filter_map(|subtree| lies_in(name, &subtree.base, side));
+                    found.reduce(|one, other| one || other)
+                };
+            let is_permitted = lies_in(&self.0.permitted_subtrees, ConstraintKind::Permitted) != Some(false);
+            if !is_permitted || lies_in(&self.0.excluded_subtrees, ConstraintKind::Excluded) == Some(true) {
                 return Err(name.to_string());
             }
         }
@@ -102,13 +103,13 @@ pub(super) fn are_understood(constraints: &NameConstraints<'_>) -> bool {
 
 /// The kind of name constraint. An ambiguous name is treated as not permitted, and as excluded.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Side {
+enum ConstraintKind {
     Permitted,
     Excluded,
 }
 
 /// Returns whether `name` is within the subtree `base`, or `None` if their name types differ.
-fn lies_in(name: &GeneralName<'_>, base: &GeneralName<'_>, side: Side) -> Option<bool> {
+fn lies_in(name: &GeneralName<'_>, base: &GeneralName<'_>, side: ConstraintKind) -> Option<bool> {
     Some(match (name, base) {
         (GeneralName::DNSName(name), GeneralName::DNSName(base)) => domain_lies_in(name, base, side),
         (GeneralName::IPAddress(address), GeneralName::IPAddress(base)) => {
@@ -133,17 +134,17 @@ fn lies_in(name: &GeneralName<'_>, base: &GeneralName<'_>, side: Side) -> Option
 }
 
 /// Matches `base` and its subdomains, or only the subdomains if `base` has a leading dot, as in Go.
-fn domain_lies_in(name: &str, base: &str, side: Side) -> bool {
+fn domain_lies_in(name: &str, base: &str, side: ConstraintKind) -> bool {
     let (name, base) = (name.to_ascii_lowercase(), base.to_ascii_lowercase());
     if name.is_empty() {
-        return side == Side::Excluded;
+        return side == ConstraintKind::Excluded;
     }
     if let Some(front) = name.strip_suffix(&base) {
         return base.is_empty() || front.is_empty() || base.starts_with('.') || front.ends_with('.');
     }
     // A wildcard may match exactly the excluded name.
     let parent = base.split_once('.').map(|(_, parent)| parent);
-    side == Side::Excluded && parent.is_some_and(|parent| name.strip_prefix("*.") == Some(parent))
+    side == ConstraintKind::Excluded && parent.is_some_and(|parent| name.strip_prefix("*.") == Some(parent))
 }
 
 fn host_of(uri: &str) -> &str {

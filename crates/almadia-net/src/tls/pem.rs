@@ -4,7 +4,7 @@
 //! its problem.
 
 use super::certificate::CertificateInfo;
-use almadia_pem::{Label, Part};
+use almadia_pem::{Label, PemBlock};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use tokio_rustls::rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
@@ -132,8 +132,8 @@ impl ConfiguredFile {
     /// Fails if there is no usable key. The error never includes file contents.
     pub fn key(&self, bytes: &[u8]) -> Result<PrivateKeyDer<'static>, FileError> {
         let parts = self.parts(bytes)?;
-        let is_encrypted = |part: &Part| part.is_encrypted || part.label == Label::EncryptedPrivateKey;
-        let is_key = |part: &&Part| part.label.is_private_key() || is_encrypted(part);
+        let is_encrypted = |part: &PemBlock| part.is_encrypted || part.label == Label::EncryptedPrivateKey;
+        let is_key = |part: &&PemBlock| part.label.is_private_key() || is_encrypted(part);
         match parts.iter().find(is_key) {
             Some(part) if is_encrypted(part) => Err(self.error(
                 "the key is encrypted with a passphrase; decrypt it with openssl pkey -in FILE -out NEW_FILE",
@@ -188,11 +188,11 @@ impl ConfiguredFile {
         Ok(lists)
     }
 
-    fn parts(&self, bytes: &[u8]) -> Result<Vec<Part>, FileError> {
+    fn parts(&self, bytes: &[u8]) -> Result<Vec<PemBlock>, FileError> {
         almadia_pem::read(bytes).map_err(|error| self.error(error.to_string()))
     }
 
-    fn missing(&self, what: &str, wanted: Label, bytes: &[u8], parts: &[Part]) -> FileError {
+    fn missing(&self, what: &str, wanted: Label, bytes: &[u8], parts: &[PemBlock]) -> FileError {
         let instead = if bytes.trim_ascii().is_empty() {
             "; the file is empty".to_owned()
         } else if is_der(bytes) {
@@ -224,7 +224,7 @@ fn is_der(bytes: &[u8]) -> bool {
 }
 
 /// Extracts the certificate, without the trust settings that OpenSSL appends to a trusted one.
-fn certificate(part: &Part) -> CertificateDer<'static> {
+fn certificate(part: &PemBlock) -> CertificateDer<'static> {
     let alone = match part.label {
         Label::TrustedCertificate => X509Certificate::from_der(&part.bytes).ok(),
         _ => None,

@@ -6,7 +6,7 @@
 use super::TlsError;
 use super::certificate::now;
 use super::pem::{ConfiguredFile, FileError};
-use super::validity::Validity;
+use super::validity::ValidityPeriods;
 use arc_swap::ArcSwap;
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
@@ -29,30 +29,30 @@ pub(super) struct Reloadable<T> {
     seen: Mutex<LoadedState<T>>,
 }
 
-type BuildFn<T> = Box<dyn Fn(&Contents) -> Result<(T, Validity), TlsError> + Send + Sync>;
+type BuildFn<T> = Box<dyn Fn(&FileContents) -> Result<(T, ValidityPeriods), TlsError> + Send + Sync>;
 
 /// The state of the files at the last check.
 struct LoadedState<T> {
     /// The file metadata, or `None` while the timestamps are too recent to be reliable.
-    stamps: Option<Vec<Stamp>>,
-    contents: Result<Contents, FileError>,
+    stamps: Option<Vec<FileFingerprint>>,
+    contents: Result<FileContents, FileError>,
     /// The validity periods of the value in use.
-    validity: Validity,
+    validity: ValidityPeriods,
     /// A reloaded value that is held back because its certificates are expired or not yet valid.
-    waiting: Option<(T, Validity)>,
+    waiting: Option<(T, ValidityPeriods)>,
     /// The validity errors that have already been logged.
     logged: Vec<FileError>,
 }
 
 /// The metadata that reveals a file change: timestamps in nanoseconds, length and inode number.
 #[derive(Debug, PartialEq, Eq)]
-struct Stamp(Option<(i128, i128, u64, u64)>);
+struct FileFingerprint(Option<(i128, i128, u64, u64)>);
 
 /// The contents of all files, in configuration order.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Contents(Vec<(ConfiguredFile, Vec<u8>)>);
+pub(super) struct FileContents(Vec<(ConfiguredFile, Vec<u8>)>);
 
-impl Contents {
+impl FileContents {
     fn read(files: &[ConfiguredFile]) -> Result<Self, FileError> {
         let each = files.iter().map(|named| Ok((named.clone(), named.read()?)));
         each.collect::<Result<_, _>>().map(Self)
@@ -83,10 +83,10 @@ impl<T> Reloadable<T> {
     /// Reads the files and builds the initial value, even if a certificate is outside its validity period.
     pub(super) fn open(
         files: Vec<ConfiguredFile>,
-        make: impl Fn(&Contents) -> Result<(T, Validity), TlsError> + Send + Sync + 'static,
+        make: impl Fn(&FileContents) -> Result<(T, ValidityPeriods), TlsError> + Send + Sync + 'static,
     ) -> Result<Self, TlsError> {
         let stamps = stamps(&files);
-        let contents = Contents::read(&files)?;
+        let contents = FileContents::read(&files)?;
         let (first, validity) = make(&contents)?;
         Ok(Self {
             files,
@@ -149,12 +149,12 @@ impl<T> Reloadable<T> {
     }
 
     /// Builds a value if the files have changed since the last check.
-    fn rebuild(&self, seen: &mut LoadedState<T>) -> Option<Result<(T, Validity), TlsError>> {
+    fn rebuild(&self, seen: &mut LoadedState<T>) -> Option<Result<(T, ValidityPeriods), TlsError>> {
         let stamps = stamps(&self.files);
         if stamps.is_some() && stamps == seen.stamps {
             return None;
         }
-        let contents = Contents::read(&self.files);
+        let contents = FileContents::read(&self.files);
         seen.stamps = stamps;
         if contents == seen.contents {
             return None;
@@ -183,7 +183,7 @@ impl<T> Reloadable<T> {
 }
 
 /// Returns the metadata of all files, or `None` if a timestamp is too recent to be reliable.
-fn stamps(files: &[ConfiguredFile]) -> Option<Vec<Stamp>> {
+fn stamps(files: &[ConfiguredFile]) -> Option<Vec<FileFingerprint>> {
     let now = SystemTime::now();
     let mut stamps = Vec::with_capacity(files.len());
     for named in files {
@@ -197,7 +197,7 @@ fn stamps(files: &[ConfiguredFile]) -> Option<Vec<Stamp>> {
             return None;
         }
         let nanoseconds = |seconds: i64, rest: i64| i128::from(seconds) * 1_000_000_000 + i128::from(rest);
-        stamps.push(Stamp(metadata.map(|metadata| {
+        stamps.push(FileFingerprint(metadata.map(|metadata| {
             (
                 nanoseconds(metadata.mtime(), metadata.mtime_nsec()),
                 nanoseconds(metadata.ctime(), metadata.ctime_nsec()),
@@ -237,10 +237,10 @@ mod tests {
     use std::path::Path;
 
     fn text_of(path: &Path) -> Reloadable<String> {
-        let make = |contents: &Contents| {
+        let make = |contents: &FileContents| {
             let (named, bytes) = contents.get("--file").expect("named");
             let text = String::from_utf8(bytes.to_vec()).map_err(|_| named.error("no text"))?;
-            Ok((text, Validity::default()))
+            Ok((text, ValidityPeriods::default()))
         };
         Reloadable::open(vec![ConfiguredFile::new("--file", path)], make).expect("readable")
     }
@@ -312,7 +312,7 @@ mod tests {
         write(1990, 1991);
         let live = Reloadable::open(vec![ConfiguredFile::new("--file", &path)], |contents| {
             let file = contents.get("--file");
-            Ok((file.unwrap().1.to_vec(), Validity::read(file, None)?))
+            Ok((file.unwrap().1.to_vec(), ValidityPeriods::read(file, None)?))
         })
         .unwrap();
         let check = |year, expected: &[u8], warning: Option<&str>| {
@@ -342,7 +342,7 @@ mod tests {
     fn error_names_missing_file() {
         let missing = Reloadable::open(
             vec![ConfiguredFile::new("--cert-file", Path::new("/no/such"))],
-            |_| Ok(((), Validity::default())),
+            |_| Ok(((), ValidityPeriods::default())),
         );
         assert_eq!(
             missing.unwrap_err().to_string(),

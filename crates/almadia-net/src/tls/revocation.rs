@@ -3,7 +3,7 @@
 //! A list applies only to certificates from its CA, and only if that CA signed it, because lists are often fetched over
 //! insecure connections. As in etcd, an expired list still applies.
 
-use super::chain::{Link, Reason};
+use super::chain::{ChainCertificate, ChainRejection};
 use super::pem::{ConfiguredFile, FileError};
 use super::signature;
 use std::collections::HashSet;
@@ -18,10 +18,10 @@ use x509_parser::revocation_list::CertificateRevocationList;
 
 /// All revocation lists in a file.
 #[derive(Debug, Default)]
-pub(super) struct Revocations(Vec<List>);
+pub(super) struct Revocations(Vec<ParsedCrl>);
 
 /// A certificate revocation list from one CA.
-struct List {
+struct ParsedCrl {
     issuer: Vec<u8>,
     /// The identifier of the signing key, if the list includes one.
     key_id: Option<Vec<u8>>,
@@ -33,10 +33,10 @@ struct List {
     warning: Once,
 }
 
-impl fmt::Debug for List {
+impl fmt::Debug for ParsedCrl {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
-            .debug_struct("List")
+            .debug_struct("ParsedCrl")
             .field("revoked", &self.serials.len())
             .finish_non_exhaustive()
     }
@@ -51,7 +51,7 @@ impl Revocations {
     ) -> Result<Self, FileError> {
         let lists = named.revocations(bytes)?;
         let lists = lists.into_iter().enumerate().map(|(at, der)| {
-            List::read(der, algorithms).map_err(|reason| {
+            ParsedCrl::read(der, algorithms).map_err(|reason| {
                 named.error(format!(
                     "cannot use revocation list {} in the file: {reason}",
                     at + 1
@@ -64,8 +64,8 @@ impl Revocations {
     /// Checks that a certificate, signed by `issuer`, is not revoked.
     pub(super) fn check(
         &self,
-        certificate: &Link<'_>,
-        issuer: &Link<'_>,
+        certificate: &ChainCertificate<'_>,
+        issuer: &ChainCertificate<'_>,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<(), Error> {
         let serial = number(certificate.read.raw_serial());
@@ -88,7 +88,7 @@ impl Revocations {
             return Err(Error::InvalidCertificate(CertificateError::Revoked));
         }
         if is_known && is_doubtful && !is_signed {
-            return Err(Reason(format!(
+            return Err(ChainRejection(format!(
                 "the revocation list of {} is not signed by that CA's key; obtain a new list from the CA",
                 issuer.name()
             ))
@@ -107,7 +107,7 @@ impl Revocations {
     }
 }
 
-impl List {
+impl ParsedCrl {
     fn read(
         der: CertificateRevocationListDer<'static>,
         algorithms: WebPkiSupportedAlgorithms,
@@ -151,7 +151,7 @@ impl List {
     }
 
     /// Returns true if the list belongs to a different key than `issuer`'s, as happens after a CA key rotation.
-    fn is_of_another_key(&self, issuer: &Link<'_>) -> bool {
+    fn is_of_another_key(&self, issuer: &ChainCertificate<'_>) -> bool {
         let theirs =
             issuer
                 .read
@@ -165,7 +165,7 @@ impl List {
         ours.zip(theirs).is_some_and(|(ours, theirs)| ours != theirs)
     }
 
-    fn is_signed_by(&self, issuer: &Link<'_>, algorithms: WebPkiSupportedAlgorithms) -> bool {
+    fn is_signed_by(&self, issuer: &ChainCertificate<'_>, algorithms: WebPkiSupportedAlgorithms) -> bool {
         if self.signer.get().is_some_and(|signer| signer == issuer.key()) {
             return true;
         }

@@ -20,37 +20,37 @@ pub(super) enum SignatureError {
 }
 
 /// A signed structure: data, algorithm and signature. Certificates and revocation lists have the same shape.
-struct Signed<'a> {
+struct SignedData<'a> {
     data: &'a [u8],
     algorithm: &'a [u8],
     signature: &'a [u8],
 }
 
-impl<'a> Signed<'a> {
+impl<'a> SignedData<'a> {
     fn read(der: &'a [u8]) -> Option<Self> {
-        let whole = Element::first(der)?;
-        let data = Element::first(whole.contents)?;
-        let algorithm = Element::first(data.rest)?;
+        let whole = DerElement::first(der)?;
+        let data = DerElement::first(whole.contents)?;
+        let algorithm = DerElement::first(data.rest)?;
         Some(Self {
             data: data.all,
             algorithm: algorithm.contents,
-            signature: Element::first(algorithm.rest)?.bits()?,
+            signature: DerElement::first(algorithm.rest)?.bits()?,
         })
     }
 }
 
 /// A public key as encoded in a certificate.
-struct Key<'a> {
+struct EncodedPublicKey<'a> {
     algorithm: &'a [u8],
     bits: &'a [u8],
 }
 
-impl<'a> Key<'a> {
+impl<'a> EncodedPublicKey<'a> {
     fn read(der: &'a [u8]) -> Option<Self> {
-        let algorithm = Element::first(Element::first(der)?.contents)?;
+        let algorithm = DerElement::first(DerElement::first(der)?.contents)?;
         Some(Self {
             algorithm: algorithm.contents,
-            bits: Element::first(algorithm.rest)?.bits()?,
+            bits: DerElement::first(algorithm.rest)?.bits()?,
         })
     }
 
@@ -65,8 +65,8 @@ pub(super) fn check(
     key: &[u8],
     algorithms: WebPkiSupportedAlgorithms,
 ) -> Result<(), SignatureError> {
-    let (signed, key) = Signed::read(der)
-        .zip(Key::read(key))
+    let (signed, key) = SignedData::read(der)
+        .zip(EncodedPublicKey::read(key))
         .ok_or(SignatureError::Forged)?;
     let is_known = |algorithm: &&&dyn SignatureVerificationAlgorithm| {
         algorithm.signature_alg_id().as_ref() == signed.algorithm
@@ -84,7 +84,7 @@ pub(super) fn check(
 
 /// Returns true if the signature of a revocation list or certificate has a supported algorithm.
 pub(super) fn can_be_checked(der: &[u8], algorithms: WebPkiSupportedAlgorithms) -> bool {
-    Signed::read(der).is_some_and(|signed| {
+    SignedData::read(der).is_some_and(|signed| {
         let mut all = algorithms.all.iter();
         all.any(|algorithm| algorithm.signature_alg_id().as_ref() == signed.algorithm)
     })
@@ -108,7 +108,7 @@ pub(super) fn check_message(
     let mapped = algorithms.mapping.iter().find(|(known, _)| *known == scheme);
     let (_, candidates) = mapped.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
     let unreadable = Error::InvalidCertificate(CertificateError::BadEncoding);
-    let key = Key::read(key(certificate)?).ok_or(unreadable)?;
+    let key = EncodedPublicKey::read(key(certificate)?).ok_or(unreadable)?;
     let fitting = candidates.iter().find(|algorithm| key.fits(**algorithm));
     let checked = fitting.map(|algorithm| algorithm.verify_signature(key.bits, message, signature));
     match checked {
@@ -133,13 +133,13 @@ pub(super) fn belongs(
 }
 
 /// A raw DER element and the remaining input, which x509-parser does not expose. Use only on data that it has accepted.
-struct Element<'a> {
+struct DerElement<'a> {
     all: &'a [u8],
     contents: &'a [u8],
     rest: &'a [u8],
 }
 
-impl<'a> Element<'a> {
+impl<'a> DerElement<'a> {
     fn first(der: &'a [u8]) -> Option<Self> {
         let first = usize::from(*der.get(1)?);
         let (header, length) = if first < 0x80 {

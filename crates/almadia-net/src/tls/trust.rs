@@ -2,7 +2,7 @@
 
 use super::TlsError;
 use super::certificate::CertificateInfo;
-use super::chain::{self, Authorities, Role};
+use super::chain::{self, TlsRole, TrustStore};
 use super::pem::{ConfiguredFile, FileError};
 use super::revocation::Revocations;
 use super::settings::TlsFiles;
@@ -46,14 +46,14 @@ pub(super) fn authorities(
     bundle: Option<(&ConfiguredFile, &[u8])>,
     revoked: Option<(&ConfiguredFile, &[u8])>,
     provider: &CryptoProvider,
-) -> Result<Arc<Authorities>, FileError> {
+) -> Result<Arc<TrustStore>, FileError> {
     let algorithms = provider.signature_verification_algorithms;
     let trusted = bundle
         .map(|(named, bytes)| named.authorities(bytes))
         .transpose()?;
     let revoked = revoked.map(|(named, bytes)| Revocations::read(named, bytes, algorithms));
     let revoked = revoked.transpose()?.unwrap_or_default();
-    Ok(Arc::new(Authorities::new(
+    Ok(Arc::new(TrustStore::new(
         trusted.unwrap_or_default(),
         revoked,
         algorithms,
@@ -61,9 +61,12 @@ pub(super) fn authorities(
 }
 
 /// Returns the certificate verifier for inbound connections.
-pub(super) fn client_verifier(authorities: Arc<Authorities>, rules: Rules) -> Arc<dyn ClientCertVerifier> {
+pub(super) fn client_verifier(
+    authorities: Arc<TrustStore>,
+    rules: AllowedNames,
+) -> Arc<dyn ClientCertVerifier> {
     let subjects = authorities.subjects();
-    Arc::new(CheckedClient {
+    Arc::new(InboundCertVerifier {
         authorities,
         subjects,
         rules,
@@ -71,18 +74,21 @@ pub(super) fn client_verifier(authorities: Arc<Authorities>, rules: Rules) -> Ar
 }
 
 /// Returns the certificate verifier for outbound connections.
-pub(super) fn server_verifier(authorities: Arc<Authorities>, rules: Rules) -> Arc<dyn ServerCertVerifier> {
-    Arc::new(CheckedServer { authorities, rules })
+pub(super) fn server_verifier(
+    authorities: Arc<TrustStore>,
+    rules: AllowedNames,
+) -> Arc<dyn ServerCertVerifier> {
+    Arc::new(OutboundCertVerifier { authorities, rules })
 }
 
 /// Name restrictions that a certificate must satisfy in addition to chain validation.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Rules {
+pub(super) struct AllowedNames {
     names: Vec<String>,
     hosts: Vec<ServerName<'static>>,
 }
 
-impl Rules {
+impl AllowedNames {
     pub(super) fn of(files: &TlsFiles) -> Result<Self, TlsError> {
         let host = |host: &String| {
             ServerName::try_from(host.clone()).map_err(|_| {
@@ -140,13 +146,13 @@ fn owns(
 }
 
 #[derive(Debug)]
-struct CheckedClient {
-    authorities: Arc<Authorities>,
+struct InboundCertVerifier {
+    authorities: Arc<TrustStore>,
     subjects: Vec<DistinguishedName>,
-    rules: Rules,
+    rules: AllowedNames,
 }
 
-impl ClientCertVerifier for CheckedClient {
+impl ClientCertVerifier for InboundCertVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.subjects
     }
@@ -158,7 +164,7 @@ impl ClientCertVerifier for CheckedClient {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.authorities
-            .verify(certificate, intermediates, Role::Client, now)?;
+            .verify(certificate, intermediates, TlsRole::Client, now)?;
         self.rules.check(certificate)?;
         Ok(ClientCertVerified::assertion())
     }
@@ -187,12 +193,12 @@ impl ClientCertVerifier for CheckedClient {
 }
 
 #[derive(Debug)]
-struct CheckedServer {
-    authorities: Arc<Authorities>,
-    rules: Rules,
+struct OutboundCertVerifier {
+    authorities: Arc<TrustStore>,
+    rules: AllowedNames,
 }
 
-impl ServerCertVerifier for CheckedServer {
+impl ServerCertVerifier for OutboundCertVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -202,7 +208,7 @@ impl ServerCertVerifier for CheckedServer {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.authorities
-            .verify(certificate, intermediates, Role::Server, now)?;
+            .verify(certificate, intermediates, TlsRole::Server, now)?;
         chain::verify_host(certificate, name)?;
         self.rules.check(certificate)?;
         Ok(ServerCertVerified::assertion())

@@ -7,12 +7,12 @@ use super::pem::{ConfiguredFile, FileError};
 
 /// The validity periods of the certificate files used by an acceptor or connector.
 #[derive(Debug, Default)]
-pub(super) struct Validity {
+pub(super) struct ValidityPeriods {
     /// Each file with its certificates. A file is usable while any of them is valid.
     files: Vec<(ConfiguredFile, Vec<CertificateInfo>)>,
 }
 
-impl Validity {
+impl ValidityPeriods {
     /// Reads the validity periods of the leaf certificate and of all certificates in the CA file.
     pub(super) fn read(
         shown: Option<(&ConfiguredFile, &[u8])>,

@@ -18,7 +18,7 @@ const ATTEMPTS: usize = 2;
 const SERVERS_MAX: usize = 3;
 
 /// Host and port of each record.
-pub(super) type Targets = Vec<(String, u16)>;
+pub(super) type SrvTargets = Vec<(String, u16)>;
 
 /// Resolver configuration: name servers, and search rules for relative names.
 #[derive(Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl Resolver {
     }
 
     /// Returns the lowercased SRV targets of the first search candidate that has records, or an empty list.
-    pub(super) fn look_up_srv(&self, name: &str) -> Result<Targets, String> {
+    pub(super) fn look_up_srv(&self, name: &str) -> Result<SrvTargets, String> {
         let mut outcome = Ok(Vec::new());
         for candidate in self.candidates(name) {
             match self.ask_servers(&candidate) {
@@ -115,7 +115,7 @@ impl Resolver {
         names
     }
 
-    fn ask_servers(&self, name: &str) -> Result<Targets, String> {
+    fn ask_servers(&self, name: &str) -> Result<SrvTargets, String> {
         let name = Name::new(name).map_err(|_| "not a valid DNS name")?;
         let mut reason = String::new();
         for server in self.servers.iter().cycle().take(self.servers.len() * ATTEMPTS) {
@@ -127,7 +127,7 @@ impl Resolver {
         Err(reason)
     }
 
-    fn ask(&self, server: SocketAddr, name: &Name<'_>) -> Result<Targets, Box<dyn Error>> {
+    fn ask(&self, server: SocketAddr, name: &Name<'_>) -> Result<SrvTargets, Box<dyn Error>> {
         let mut query = Packet::new_query(OsRng::open()?.draw() as u16);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
         query.questions.push(Question::new(
@@ -183,7 +183,7 @@ impl Resolver {
     }
 }
 
-pub(super) fn targets(query: &Packet<'_>, response: &[u8]) -> Result<Targets, Box<dyn Error>> {
+pub(super) fn targets(query: &Packet<'_>, response: &[u8]) -> Result<SrvTargets, Box<dyn Error>> {
     let response = Packet::parse(response)?;
     if response.id() != query.id() || !response.has_flags(PacketFlag::RESPONSE) {
         return Err("the response does not match the query".into());

@@ -11,8 +11,8 @@ use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 
 /// A fake API server that serves one StatefulSet, accepts patches, and records all requests.
-pub(crate) struct Api {
-    state: Arc<Mutex<State>>,
+pub(crate) struct FakeApiServer {
+    state: Arc<Mutex<FakeApiState>>,
     changes: broadcast::Sender<String>,
     address: std::net::SocketAddr,
     office: TestCa,
@@ -21,7 +21,7 @@ pub(crate) struct Api {
 
 /// The fake server's state.
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct FakeApiState {
     pub(crate) size: String,
     version: u64,
     pub(crate) token: String,
@@ -35,7 +35,7 @@ pub(crate) struct State {
     pub(crate) ends_watches: bool,
 }
 
-impl State {
+impl FakeApiState {
     fn object(&self) -> String {
         let (size, version) = (&self.size, self.version);
         format!(
@@ -44,7 +44,7 @@ impl State {
     }
 }
 
-impl Api {
+impl FakeApiServer {
     pub(crate) async fn new() -> Self {
         let office = TestCa::new();
         office.issue("api", &["127.0.0.1"], Purpose::Server);
@@ -56,10 +56,10 @@ impl Api {
         }));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let state = Arc::new(Mutex::new(State {
+        let state = Arc::new(Mutex::new(FakeApiState {
             size: "3".to_owned(),
             token: "first".to_owned(),
-            ..State::default()
+            ..FakeApiState::default()
         }));
         let (changes, _) = broadcast::channel(16);
         let mut serving = JoinSet::new();
@@ -99,7 +99,7 @@ impl Api {
         }
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, FakeApiState> {
         self.state.lock().unwrap()
     }
 
@@ -122,7 +122,7 @@ impl Api {
 }
 
 /// Serves one request with an object, or with events until the connection or the watch ends.
-async fn answer<IO>(mut stream: IO, state: Arc<Mutex<State>>, changes: broadcast::Sender<String>)
+async fn answer<IO>(mut stream: IO, state: Arc<Mutex<FakeApiState>>, changes: broadcast::Sender<String>)
 where
     IO: AsyncRead + AsyncWrite + Unpin,
 {

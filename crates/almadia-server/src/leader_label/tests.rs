@@ -1,7 +1,7 @@
 //! Tests the leader label against a fake Kubernetes API.
 
 use super::*;
-use crate::kubernetes::stub::Api;
+use crate::kubernetes::stub::FakeApiServer;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -17,7 +17,7 @@ fn start(pod: ApiObject) -> (Arc<AtomicBool>, JoinSet<()>) {
     (leads, task)
 }
 
-async fn becomes(api: &Api, merged: &[&str]) {
+async fn becomes(api: &FakeApiServer, merged: &[&str]) {
     let seen = async {
         while api.state().merged != merged {
             sleep(Duration::from_millis(5)).await;
@@ -30,7 +30,7 @@ async fn becomes(api: &Api, merged: &[&str]) {
 /// A stale label from a previous container is removed at startup. Only the member's own pod is patched.
 #[tokio::test]
 async fn label_follows_the_leader() {
-    let api = Api::new().await;
+    let api = FakeApiServer::new().await;
     let (leads, _task) = start(api.object("almadia-1"));
     becomes(&api, &[TAKEN_AWAY]).await;
     leads.store(true, Ordering::Relaxed);
@@ -43,7 +43,7 @@ async fn label_follows_the_leader() {
 /// A rejected request is retried without blocking, and the current label is then written once.
 #[tokio::test]
 async fn rejected_patch_is_retried() {
-    let api = Api::new().await;
+    let api = FakeApiServer::new().await;
     let pod = api.object("almadia-1");
     api.state().refusal = Some("403 Forbidden");
     let refused = label(&pod, true).await.unwrap_err();

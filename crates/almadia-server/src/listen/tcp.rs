@@ -11,18 +11,18 @@ pub(super) const BACKLOG: i32 = i32::MAX;
 
 /// The address families on which a wildcard address listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Families {
+pub(super) enum AddressFamilies {
     Both,
     /// Only the address's own family, because another URL uses the same port.
     Own,
 }
 
 /// Returns the listener, and the given address with the port that was bound.
-pub(super) fn bind(address: SocketAddr, families: Families) -> io::Result<(TcpListener, SocketAddr)> {
-    let listener = if address.ip().is_unspecified() && families == Families::Both {
+pub(super) fn bind(address: SocketAddr, families: AddressFamilies) -> io::Result<(TcpListener, SocketAddr)> {
+    let listener = if address.ip().is_unspecified() && families == AddressFamilies::Both {
         bind_wildcard(address)?
     } else {
-        listen(address, Families::Own)?
+        listen(address, AddressFamilies::Own)?
     };
     let mut bound = listener.local_addr()?;
     if address.is_ipv4() {
@@ -33,7 +33,7 @@ pub(super) fn bind(address: SocketAddr, families: Families) -> io::Result<(TcpLi
 
 fn bind_wildcard(address: SocketAddr) -> io::Result<TcpListener> {
     let port = address.port();
-    let error = match listen((Ipv6Addr::UNSPECIFIED, port).into(), Families::Both) {
+    let error = match listen((Ipv6Addr::UNSPECIFIED, port).into(), AddressFamilies::Both) {
         Ok(listener) => return Ok(listener),
         Err(error) => error,
     };
@@ -45,7 +45,7 @@ fn bind_wildcard(address: SocketAddr) -> io::Result<TcpListener> {
         return Err(error);
     }
     // Another socket may hold the port for IPv6 alone; 0.0.0.0 does not need it.
-    let listener = listen((Ipv4Addr::UNSPECIFIED, port).into(), Families::Own)?;
+    let listener = listen((Ipv4Addr::UNSPECIFIED, port).into(), AddressFamilies::Own)?;
     if lacks_ipv6 {
         info!(%address, "IPv6 is not available on this machine; listening on IPv4 only");
     } else {
@@ -54,13 +54,13 @@ fn bind_wildcard(address: SocketAddr) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-fn listen(address: SocketAddr, families: Families) -> io::Result<TcpListener> {
+fn listen(address: SocketAddr, families: AddressFamilies) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() {
         TcpSocket::new_v4()?
     } else {
         let socket = TcpSocket::new_v6()?;
         // The default depends on `net.ipv6.bindv6only`.
-        rustix::net::sockopt::set_ipv6_v6only(&socket, families == Families::Own)?;
+        rustix::net::sockopt::set_ipv6_v6only(&socket, families == AddressFamilies::Own)?;
         socket
     };
     socket.set_reuseaddr(true)?;

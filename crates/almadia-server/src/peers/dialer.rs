@@ -6,11 +6,11 @@ mod moved;
 mod verify;
 
 use super::duplicates::{DUPLICATE_PREFIX, VerdictReceiver};
-use super::handshake::{HandshakeError, Purpose, RemotePeer};
+use super::handshake::{ConnectionPurpose, HandshakeError, RemotePeer};
 use super::pump::ConnectionResource;
 use super::resolver::{Resolve, SystemResolver};
 use super::reverse::Route;
-use super::socket::{Address, PeerStream};
+use super::socket::{PeerStream, RemoteAddress};
 use super::{CONNECT_MAX, HANDSHAKE_MAX, LocalPeer, RESOLVE_MAX, handshake, pump};
 use crate::log_throttle::SharedLogThrottle;
 use crate::transport::Socket;
@@ -35,7 +35,7 @@ pub struct PeerDialer {
 }
 
 /// An error from dialing one address.
-enum Attempt {
+enum DialAttemptError {
     Unreachable(String),
     Refused(String),
 }
@@ -85,13 +85,13 @@ impl PeerDialer {
     async fn connect_to(&self, urls: &[String], hello: &Hello) -> Result<Pipe, DialError> {
         let mut last = (
             String::new(),
-            Attempt::Unreachable("the peer has no URL".to_owned()),
+            DialAttemptError::Unreachable("the peer has no URL".to_owned()),
         );
         for text in urls {
             let (host, addresses) = match self.resolve(text).await {
                 Ok(resolved) => resolved,
                 Err(reason) => {
-                    last = keep(last, (text.clone(), Attempt::Unreachable(reason)));
+                    last = keep(last, (text.clone(), DialAttemptError::Unreachable(reason)));
                     continue;
                 }
             };
@@ -108,13 +108,13 @@ impl PeerDialer {
         }
         let name = hello.to_name.clone();
         Err(match last {
-            (url, Attempt::Unreachable(reason)) => DialError::Unreachable { name, url, reason },
-            (_, Attempt::Refused(reason)) => DialError::Refused { name, reason },
+            (url, DialAttemptError::Unreachable(reason)) => DialError::Unreachable { name, url, reason },
+            (_, DialAttemptError::Refused(reason)) => DialError::Refused { name, reason },
         })
     }
 
     /// Resolves a URL to its addresses. For a TLS URL, also returns the host name that the certificate must match.
-    async fn resolve(&self, text: &str) -> Result<(Option<String>, Vec<Address>), String> {
+    async fn resolve(&self, text: &str) -> Result<(Option<String>, Vec<RemoteAddress>), String> {
         let url = match ClientUrl::parse(text).map_err(|error| error.to_string())? {
             ClientUrl::Net(url) => url,
             // As in etcd, which reads such a URL like any other: host, port, path.
@@ -122,7 +122,7 @@ impl PeerDialer {
                 let host = path.to_str().and_then(|path| path.split([':', '/']).next());
                 let host = host.filter(|host| !host.is_empty()).unwrap_or("localhost");
                 let host = is_tls.then(|| host.to_owned());
-                return Ok((host, vec![Address::Unix(path)]));
+                return Ok((host, vec![RemoteAddress::Unix(path)]));
             }
         };
         let found = timeout(RESOLVE_MAX, self.resolver.resolve(&url.host, url.port)).await;
@@ -133,14 +133,14 @@ impl PeerDialer {
             return Err("DNS lookup returned no address".to_owned());
         }
         let host = url.is_tls.then_some(url.host);
-        Ok((host, addresses.into_iter().map(Address::Net).collect()))
+        Ok((host, addresses.into_iter().map(RemoteAddress::Net).collect()))
     }
 
-    async fn attempt(&self, route: Route, hello: &Hello) -> Result<Pipe, Attempt> {
+    async fn attempt(&self, route: Route, hello: &Hello) -> Result<Pipe, DialAttemptError> {
         let purpose = if self.who.joins {
-            Purpose::Join
+            ConnectionPurpose::Join
         } else {
-            Purpose::Lane
+            ConnectionPurpose::Lane
         };
         let (stream, theirs) = self.open(&route, hello, purpose).await?;
         let address = route.address.clone();
@@ -163,9 +163,9 @@ impl PeerDialer {
         &self,
         route: &Route,
         hello: &Hello,
-        purpose: Purpose,
-    ) -> Result<(PeerStream, RemotePeer), Attempt> {
-        let unreachable = |reason: &str| Attempt::Unreachable(reason.to_owned());
+        purpose: ConnectionPurpose,
+    ) -> Result<(PeerStream, RemotePeer), DialAttemptError> {
+        let unreachable = |reason: &str| DialAttemptError::Unreachable(reason.to_owned());
         if self.who.cut().is_from(hello.to) {
             return Err(unreachable("cut off by fault injection"));
         }
@@ -185,8 +185,8 @@ impl PeerDialer {
         &self,
         stream: &mut PeerStream,
         hello: &Hello,
-        purpose: Purpose,
-    ) -> Result<RemotePeer, Attempt> {
+        purpose: ConnectionPurpose,
+    ) -> Result<RemotePeer, DialAttemptError> {
         handshake::introduce(stream, &self.who, hello, purpose)
             .await
             .map_err(|error| {
@@ -199,8 +199,8 @@ impl PeerDialer {
                     _ => {}
                 }
                 match error.is_refusal() {
-                    true => Attempt::Refused(error.to_string()),
-                    false => Attempt::Unreachable(error.to_string()),
+                    true => DialAttemptError::Refused(error.to_string()),
+                    false => DialAttemptError::Unreachable(error.to_string()),
                 }
             })
     }
@@ -208,7 +208,7 @@ impl PeerDialer {
     fn pipe(
         &self,
         stream: PeerStream,
-        address: Address,
+        address: RemoteAddress,
         peer: MemberId,
         verdict: Option<VerdictReceiver>,
         lane: Lane,
@@ -230,18 +230,18 @@ impl PeerDialer {
     }
 
     /// Performs the TLS handshake if the URL requires it. The peer's certificate must match the URL's host.
-    async fn secure(&self, host: Option<&str>, stream: Socket) -> Result<PeerStream, Attempt> {
+    async fn secure(&self, host: Option<&str>, stream: Socket) -> Result<PeerStream, DialAttemptError> {
         let Some(host) = host else {
             return Ok(PeerStream::Plain(stream));
         };
         let Some(tls) = &self.tls else {
             let reason =
                 "the peer URL is https://, but this member has no peer certificate; set --peer-cert-file";
-            return Err(Attempt::Refused(reason.to_owned()));
+            return Err(DialAttemptError::Refused(reason.to_owned()));
         };
         match tls.connect(host, stream, &[]).await {
             Ok(stream) => Ok(PeerStream::Dialed(stream)),
-            Err(error) => Err(Attempt::Refused(error.reason)),
+            Err(error) => Err(DialAttemptError::Refused(error.reason)),
         }
     }
 }
@@ -260,9 +260,9 @@ fn lane_of(hello: &Hello) -> Lane {
 }
 
 /// Keeps the more informative error, preferring a rejection to an unreachable address.
-fn keep(last: (String, Attempt), next: (String, Attempt)) -> (String, Attempt) {
+fn keep(last: (String, DialAttemptError), next: (String, DialAttemptError)) -> (String, DialAttemptError) {
     match (&last.1, &next.1) {
-        (Attempt::Refused(_), Attempt::Unreachable(_)) => last,
+        (DialAttemptError::Refused(_), DialAttemptError::Unreachable(_)) => last,
         _ => next,
     }
 }

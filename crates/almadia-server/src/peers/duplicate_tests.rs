@@ -7,13 +7,13 @@ use almadia_member::handshake::{FirstFrame, decode};
 use tokio::task::JoinSet;
 
 /// Member 1, which verifies the processes that claim to be member 2.
-struct Verifier {
+struct VerifyingMember {
     one: TestListener,
     registered: watch::Sender<Vec<String>>,
     _task: JoinSet<()>,
 }
 
-impl Verifier {
+impl VerifyingMember {
     async fn new() -> Self {
         let one = listen(identity(1, 7)).await;
         let (registered, urls) = watch::channel(Vec::new());
@@ -63,7 +63,7 @@ fn process_at(url: &str) -> LocalPeer {
 
 #[tokio::test]
 async fn clone_stays_rejected_while_original_restarts() {
-    let verifier = Verifier::new().await;
+    let verifier = VerifyingMember::new().await;
     let original = verifier.start_registered().await;
     let pipe = verifier.dialed_by(&original.who).await.unwrap();
     let refusal = verifier.rejects(&process_at("clone")).await;
@@ -81,7 +81,7 @@ async fn clone_stays_rejected_while_original_restarts() {
 
 #[tokio::test]
 async fn clone_is_accepted_only_until_original_returns() {
-    let (verifier, clone) = (Verifier::new().await, process_at("clone"));
+    let (verifier, clone) = (VerifyingMember::new().await, process_at("clone"));
     let pipe = verifier.dialed_by(&clone).await.unwrap();
     let _original = verifier.start_registered().await;
     assert_closed(pipe).await;
@@ -90,7 +90,7 @@ async fn clone_is_accepted_only_until_original_returns() {
 
 #[tokio::test]
 async fn old_address_becomes_duplicate_after_member_update() {
-    let verifier = Verifier::new().await;
+    let verifier = VerifyingMember::new().await;
     let old = verifier.start_registered().await;
     let _old_pipe = verifier.dialed_by(&old.who).await.unwrap();
     let new = verifier.start_registered().await;
@@ -102,7 +102,7 @@ async fn old_address_becomes_duplicate_after_member_update() {
 /// A machine without power does not close its connections, and heartbeats must not wait for them to time out.
 #[tokio::test]
 async fn stale_connections_are_closed_when_successor_responds() {
-    let verifier = Verifier::new().await;
+    let verifier = VerifyingMember::new().await;
     let old = verifier.start_registered().await;
     let to = old.as_peer_at(2, "http://127.0.0.1:PORT");
     let dialed = PeerDialer::new(verifier.one.who.clone()).dial(to, Lane::Control);

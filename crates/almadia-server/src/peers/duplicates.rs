@@ -24,14 +24,14 @@ const UNUSED_MAX: Duration = Duration::from_secs(10);
 const TRACKED_MAX: usize = 256;
 
 /// A process that claims to be a member.
-pub(super) type Claim = (MemberId, PeerProcess);
+pub(super) type MemberClaim = (MemberId, PeerProcess);
 
 /// Receives the verification result. Each connection holds one, so the receiver count is the connection count.
-pub(super) type VerdictReceiver = watch::Receiver<Verdict>;
+pub(super) type VerdictReceiver = watch::Receiver<VerificationResult>;
 
 /// The result of dialing a member's registered peer URLs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum VerificationResult {
     Pending,
     Unreachable,
     /// This process responded at the registered URL.
@@ -59,22 +59,22 @@ pub(super) enum DuplicateError {
 /// The processes that recently completed a handshake with this member.
 #[derive(Debug, Default)]
 pub(super) struct ProcessTable {
-    state: Mutex<State>,
+    state: Mutex<ProcessTableState>,
     arrived: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    claims: BTreeMap<Claim, Entry>,
+struct ProcessTableState {
+    claims: BTreeMap<MemberClaim, Entry>,
     /// The claims whose verification has not started.
-    new: Vec<Claim>,
+    new: Vec<MemberClaim>,
     /// Locations of known duplicates, so that one is not mistaken for a moved member if it and the original restart.
     duplicate_locations: VecDeque<(MemberId, u32)>,
 }
 
 #[derive(Debug)]
 struct Entry {
-    verdict: watch::Sender<Verdict>,
+    verdict: watch::Sender<VerificationResult>,
     last_handshake: Instant,
 }
 
@@ -90,7 +90,7 @@ impl ProcessTable {
             state.new.push(claim);
             self.arrived.notify_one();
             Entry {
-                verdict: watch::Sender::new(Verdict::Pending),
+                verdict: watch::Sender::new(VerificationResult::Pending),
                 last_handshake: Instant::now(),
             }
         });
@@ -112,19 +112,19 @@ impl ProcessTable {
         let was_duplicate = self.state().duplicate_locations.contains(&location);
         let has_rival = self.state().has_rival((member, process));
         if was_duplicate || has_rival {
-            let decided = receiver.wait_for(|verdict| *verdict != Verdict::Pending);
+            let decided = receiver.wait_for(|verdict| *verdict != VerificationResult::Pending);
             let _ = timeout(VERDICT_WAIT_MAX, decided).await;
         }
         let verdict = receiver.borrow().clone();
         match verdict {
-            Verdict::Duplicate(url) => {
+            VerificationResult::Duplicate(url) => {
                 let locations = &mut self.state().duplicate_locations;
                 locations.retain(|known| *known != location);
                 locations.push_front(location);
                 locations.truncate(TRACKED_MAX);
                 Err(DuplicateError::Running { name, member, url })
             }
-            Verdict::Pending | Verdict::Unreachable if was_duplicate => {
+            VerificationResult::Pending | VerificationResult::Unreachable if was_duplicate => {
                 Err(DuplicateError::Restarted { name, member })
             }
             _ => Ok(Some(receiver)),
@@ -132,49 +132,49 @@ impl ProcessTable {
     }
 
     /// Waits for new claims to verify. Cancel safe.
-    pub(super) async fn new_claims(&self) -> Vec<Claim> {
+    pub(super) async fn new_claims(&self) -> Vec<MemberClaim> {
         self.arrived.notified().await;
         std::mem::take(&mut self.state().new)
     }
 
     /// Whether the claim's verdict may change.
-    pub(super) fn is_in_doubt(&self, claim: Claim) -> bool {
+    pub(super) fn is_in_doubt(&self, claim: MemberClaim) -> bool {
         let state = self.state();
         state
             .claims
             .get(&claim)
             .is_some_and(|entry| match *entry.verdict.borrow() {
-                Verdict::Pending | Verdict::Unreachable => true,
+                VerificationResult::Pending | VerificationResult::Unreachable => true,
                 // `member update` may have registered the rival.
-                Verdict::Registered => state.has_rival(claim),
-                Verdict::Duplicate(_) => false,
+                VerificationResult::Registered => state.has_rival(claim),
+                VerificationResult::Duplicate(_) => false,
             })
     }
 
-    pub(super) fn decide(&self, claim: Claim, verdict: Verdict) {
+    pub(super) fn decide(&self, claim: MemberClaim, verdict: VerificationResult) {
         if let Some(entry) = self.state().claims.get(&claim) {
             entry.verdict.send_replace(verdict);
         }
     }
 
     /// Removes a process that appears to have exited. Returns whether it was removed.
-    pub(super) fn forget_unused(&self, claim: Claim) -> bool {
+    pub(super) fn forget_unused(&self, claim: MemberClaim) -> bool {
         let claims = &mut self.state().claims;
         let is_unused =
             |entry: &Entry| entry.verdict.is_closed() && entry.last_handshake.elapsed() >= UNUSED_MAX;
         claims.get(&claim).is_some_and(is_unused) && claims.remove(&claim).is_some()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ProcessTableState> {
         self.state
             .lock()
             .expect("no task panics while it holds the table")
     }
 }
 
-impl State {
+impl ProcessTableState {
     /// Whether another process is connected under the same member ID.
-    fn has_rival(&self, (member, process): Claim) -> bool {
+    fn has_rival(&self, (member, process): MemberClaim) -> bool {
         let mut claims = self.claims.iter();
         claims.any(|(other, entry)| other.0 == member && other.1 != process && !entry.verdict.is_closed())
     }
@@ -182,7 +182,7 @@ impl State {
 
 /// Waits until the remote process is identified as a duplicate.
 pub(super) async fn exposed(verdict: Option<VerdictReceiver>) {
-    let is_duplicate = |verdict: &Verdict| matches!(verdict, Verdict::Duplicate(_));
+    let is_duplicate = |verdict: &VerificationResult| matches!(verdict, VerificationResult::Duplicate(_));
     if let Some(mut verdict) = verdict
         && verdict.wait_for(is_duplicate).await.is_ok()
     {

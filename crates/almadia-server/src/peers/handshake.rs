@@ -63,7 +63,7 @@ impl HandshakeError {
 
 /// The purpose of an outbound connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum ConnectionPurpose {
     /// Carries the lane named in the hello.
     Lane,
     /// Carries the lane for a member that is joining the peer's cluster.
@@ -87,28 +87,28 @@ pub(super) async fn introduce<S>(
     stream: &mut S,
     who: &LocalPeer,
     ours: &Hello,
-    purpose: Purpose,
+    purpose: ConnectionPurpose,
 ) -> Result<RemotePeer, HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut ours = ours.clone();
     let hello = match purpose {
-        Purpose::Lane => ours.encode(),
-        Purpose::Join => ours.encode_joining(),
-        Purpose::Offer => ours.encode_offering(),
-        Purpose::Probe => ours.encode_probing(),
+        ConnectionPurpose::Lane => ours.encode(),
+        ConnectionPurpose::Join => ours.encode_joining(),
+        ConnectionPurpose::Offer => ours.encode_offering(),
+        ConnectionPurpose::Probe => ours.encode_probing(),
     };
     say(stream, &who.process.append_to(hello)).await?;
     let frame = read_one(stream, HELLO_BYTES_MAX).await?;
     match decode(&frame)? {
         FirstFrame::Hello(theirs) => {
-            if purpose == Purpose::Join {
+            if purpose == ConnectionPurpose::Join {
                 ours.join(&theirs);
             }
             check(&ours, &theirs)?;
             let process = PeerProcess::of(&frame);
-            let tracked = process.filter(|_| purpose != Purpose::Probe);
+            let tracked = process.filter(|_| purpose != ConnectionPurpose::Probe);
             let verdict = tracked.and_then(|process| who.processes.track(&theirs, process));
             Ok(RemotePeer {
                 hello: theirs,
@@ -128,7 +128,7 @@ where
 pub(super) async fn receive<S>(
     stream: &mut S,
     who: &LocalPeer,
-) -> Result<(RemotePeer, Purpose), HandshakeError>
+) -> Result<(RemotePeer, ConnectionPurpose), HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -149,13 +149,13 @@ where
     let ours = who.hello(MemberId(0), "", theirs.lane);
     let purpose = if is_joining(&frame) {
         theirs.join(&ours);
-        Purpose::Join
+        ConnectionPurpose::Join
     } else if is_offering(&frame) {
-        Purpose::Offer
+        ConnectionPurpose::Offer
     } else if is_probing(&frame) {
-        Purpose::Probe
+        ConnectionPurpose::Probe
     } else {
-        Purpose::Lane
+        ConnectionPurpose::Lane
     };
     if let Err(refusal) = admit(&ours, &theirs, |id| who.knows_removed(id)) {
         // The other side logs it better: it knows which member it wanted to reach.
@@ -168,7 +168,7 @@ where
     }
     let process = PeerProcess::of(&frame);
     // A probe is answered at once: two members that verify each other must not wait for each other.
-    let admitted = match process.filter(|_| purpose != Purpose::Probe) {
+    let admitted = match process.filter(|_| purpose != ConnectionPurpose::Probe) {
         Some(process) => who.processes.admit(&theirs, process).await,
         None => Ok(None),
     };

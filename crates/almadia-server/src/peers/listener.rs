@@ -3,12 +3,12 @@
 //! Pending handshakes do not use the slots of established connections or delay each other. At the limit, the oldest is
 //! aborted.
 
-use super::handshake::{HandshakeError, Purpose, RemotePeer};
+use super::handshake::{ConnectionPurpose, HandshakeError, RemotePeer};
 use super::reverse::OfferedConnection;
-use super::socket::{Address, PeerStream};
+use super::socket::{PeerStream, RemoteAddress};
 use super::{CONNECTIONS_MAX, HANDSHAKE_MAX, HANDSHAKES_MAX, LocalPeer, handshake, pump, socket};
-use crate::handshakes::Handshakes;
-use crate::listen::{self, BoundListener, DetectedProtocol, ListenError};
+use crate::handshakes::PendingHandshakes;
+use crate::listen::{self, BoundListener, ListenError, ListenerProtocol};
 use crate::log_throttle::SharedLogThrottle;
 use crate::transport::Socket;
 use almadia_command::MemberId;
@@ -72,7 +72,7 @@ impl PeerListener {
         // Both cannot share an address: a member's hello can begin like a TLS handshake.
         if let Some(both) = listeners
             .iter()
-            .find(|one| one.speaks == DetectedProtocol::Either)
+            .find(|one| one.speaks == ListenerProtocol::Either)
         {
             return Err(ListenError::Bind {
                 url: both.urls().join(","),
@@ -113,7 +113,7 @@ impl PeerListener {
         let mut serving = JoinSet::new();
         let log_throttle = Arc::new(SharedLogThrottle::default());
         for listener in self.listeners {
-            let host = Host {
+            let host = ListenerContext {
                 tls: self.tls.clone().filter(|_| listener.speaks.is_tls()),
                 who: self.who.clone(),
                 accept: accept.clone(),
@@ -127,7 +127,7 @@ impl PeerListener {
 }
 
 /// The state needed to serve one listening socket.
-struct Host {
+struct ListenerContext {
     /// Set if connections begin with a TLS handshake.
     tls: Option<Arc<Acceptor>>,
     who: LocalPeer,
@@ -136,19 +136,19 @@ struct Host {
     log_throttle: Arc<SharedLogThrottle>,
 }
 
-impl Host {
+impl ListenerContext {
     async fn serve(self, listener: BoundListener) {
         let host = Arc::new(self);
-        let mut handshakes = Handshakes::new(HANDSHAKES_MAX);
+        let mut handshakes = PendingHandshakes::new(HANDSHAKES_MAX);
         loop {
             let (stream, peer) = listener.accept().await;
-            let peer = peer.map_or_else(|| Address::Unix(PathBuf::new()), Address::Net);
+            let peer = peer.map_or_else(|| RemoteAddress::Unix(PathBuf::new()), RemoteAddress::Net);
             let host = host.clone();
             handshakes.begin(async move { host.welcome(stream, peer).await });
         }
     }
 
-    async fn welcome(&self, stream: Socket, peer: Address) {
+    async fn welcome(&self, stream: Socket, peer: RemoteAddress) {
         let stranger = self.who.traffic().stranger();
         if let Socket::Tcp(stream) = &stream
             && let Err(error) = socket::configure(stream)
@@ -164,7 +164,7 @@ impl Host {
         let cuts = self.who.cuts();
         let shaken = timeout(HANDSHAKE_MAX, handshake::receive(&mut stream, &self.who));
         let (remote, purpose) = match shaken.await {
-            Ok(Ok((_, Purpose::Probe))) => return stranger.end_as_peer(),
+            Ok(Ok((_, ConnectionPurpose::Probe))) => return stranger.end_as_peer(),
             Ok(Ok(received)) => received,
             Ok(Err(error)) => return self.complain(&error, &peer),
             Err(_) => return self.complain_of_silence(&peer),
@@ -178,7 +178,7 @@ impl Host {
             return self.complain_of_number(&theirs.from_name, &peer);
         };
         stranger.end_as_peer();
-        if purpose == Purpose::Offer {
+        if purpose == ConnectionPurpose::Offer {
             let offered = OfferedConnection {
                 stream,
                 address: peer,
@@ -205,32 +205,36 @@ impl Host {
 
     /// Performs the TLS handshake if TLS is enabled. The peer must present a trusted certificate that matches its
     /// source address. Also returns [`OfferedConnection::is_secure`].
-    async fn secure(&self, stream: Socket, peer: &Address) -> Result<(PeerStream, bool), HandshakeFailure> {
+    async fn secure(
+        &self,
+        stream: Socket,
+        peer: &RemoteAddress,
+    ) -> Result<(PeerStream, bool), HandshakeFailure> {
         let Some(tls) = &self.tls else {
             return Ok((PeerStream::Plain(stream), false));
         };
         let shaken = tls.accept(stream).await?;
         // A peer on a unix socket is on this machine, and has no other address.
-        if let (Some(certificate), Address::Net(address)) = (&shaken.certificate, peer) {
+        if let (Some(certificate), RemoteAddress::Net(address)) = (&shaken.certificate, peer) {
             tls.check_origin(certificate, address.ip()).await?;
         }
         let is_secure = shaken.certificate.is_some() || tls.is_automatic();
         Ok((PeerStream::Accepted(shaken.stream), is_secure))
     }
 
-    fn complain_of_number(&self, name: &str, peer: &Address) {
+    fn complain_of_number(&self, name: &str, peer: &RemoteAddress) {
         if self.log_throttle.is_due(&format!("number {}", peer.host())) {
             warn!(%peer, name, most = CONNECTIONS_MAX, "rejected peer connection: too many open peer connections");
         }
     }
 
-    fn complain_of_silence(&self, peer: &Address) {
+    fn complain_of_silence(&self, peer: &RemoteAddress) {
         if self.log_throttle.is_due(&format!("silent {}", peer.host())) {
             warn!(%peer, "closed a connection on the peer port: handshake timed out");
         }
     }
 
-    fn complain_of_tls(&self, failure: &HandshakeFailure, peer: &Address) {
+    fn complain_of_tls(&self, failure: &HandshakeFailure, peer: &RemoteAddress) {
         if *failure == HandshakeFailure::HungUp {
             debug!(%peer, "connection on the peer port was closed during the TLS handshake");
         } else if self.log_throttle.is_due(&format!("{} {failure}", peer.host())) {
@@ -238,7 +242,7 @@ impl Host {
         }
     }
 
-    fn complain(&self, error: &HandshakeError, peer: &Address) {
+    fn complain(&self, error: &HandshakeError, peer: &RemoteAddress) {
         if error.is_hang_up() {
             // This is normal for health probes.
             debug!(%peer, "connection on the peer port was closed before the handshake");

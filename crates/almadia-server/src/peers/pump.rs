@@ -5,7 +5,7 @@
 
 use super::duplicates::{self, VerdictReceiver};
 use super::frame::{FrameError, FrameReader, put_header};
-use super::socket::{Address, PeerStream};
+use super::socket::{PeerStream, RemoteAddress};
 use super::{PeerIsolation, STALL_MAX};
 use crate::metrics::ConnectionGuard;
 use crate::transport::Socket;
@@ -52,7 +52,7 @@ impl IsolationWatch {
 /// disconnects, or the member is isolated from the peer.
 pub(super) fn start(
     stream: PeerStream,
-    peer: Address,
+    peer: RemoteAddress,
     lane: Lane,
     mut cut: IsolationWatch,
     counted: ConnectionGuard,
@@ -76,7 +76,7 @@ pub(super) fn start(
     Pipe { send, receive }
 }
 
-fn report(end: Result<(), FrameError>, peer: &Address) {
+fn report(end: Result<(), FrameError>, peer: &RemoteAddress) {
     match end {
         Ok(()) => debug!(%peer, "peer connection closed"),
         Err(error) if error.is_garbage() => {

@@ -11,18 +11,18 @@ use std::sync::{Arc, Mutex};
 
 /// A fake resolver whose records the test sets.
 #[derive(Debug, Default)]
-struct Records {
+struct FakeResolver {
     addresses: Mutex<Vec<SocketAddr>>,
     asked: Mutex<Vec<String>>,
 }
 
-impl Records {
+impl FakeResolver {
     fn set(&self, addresses: &[SocketAddr]) {
         *self.addresses.lock().unwrap() = addresses.to_vec();
     }
 }
 
-impl Resolve for Records {
+impl Resolve for FakeResolver {
     fn resolve(&self, host: &str, port: u16) -> ResolveFuture {
         self.asked.lock().unwrap().push(format!("{host}:{port}"));
         let found = self.addresses.lock().unwrap().clone();
@@ -40,7 +40,7 @@ fn almadia_2() -> PeerAddress {
 
 #[tokio::test]
 async fn peer_is_found_after_address_change() {
-    let records = Arc::new(Records::default());
+    let records = Arc::new(FakeResolver::default());
     let dialer = PeerDialer::new(LocalPeer::new(&identity(1, 7))).with_resolver(records.clone());
     let nowhere = dialer.dial(almadia_2(), Lane::Append).await;
     assert!(
@@ -62,7 +62,7 @@ async fn peer_is_found_after_address_change() {
 /// Stale DNS records that point to an unused address or to another member do not prevent the connection.
 #[tokio::test]
 async fn every_address_of_a_name_is_tried() {
-    let records = Arc::new(Records::default());
+    let records = Arc::new(FakeResolver::default());
     let dialer = PeerDialer::new(LocalPeer::new(&identity(1, 7))).with_resolver(records.clone());
     let gone = listen(identity(2, 7)).await;
     let nobody = gone.address();
@@ -83,7 +83,7 @@ async fn dual_stack_name_works_with_either_family() {
         println!("left out: this machine has no [::1]");
         return;
     }
-    let records = Arc::new(Records::default());
+    let records = Arc::new(FakeResolver::default());
     let dialer = PeerDialer::new(LocalPeer::new(&identity(1, 7))).with_resolver(records.clone());
     for (own, other) in [("[::1]", "127.0.0.1"), ("127.0.0.1", "[::1]")] {
         let mut peer = listen_at(&format!("http://{own}:0"), identity(2, 7), None).await;

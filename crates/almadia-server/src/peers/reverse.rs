@@ -5,7 +5,7 @@
 //! member offers another. This module holds the state of both sides; `dialer.rs` opens and uses the connections.
 
 use super::CONNECT_MAX;
-use super::socket::{Address, PeerStream};
+use super::socket::{PeerStream, RemoteAddress};
 use almadia_command::MemberId;
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 #[derive(Debug)]
 pub(super) struct OfferedConnection {
     pub stream: PeerStream,
-    pub address: Address,
+    pub address: RemoteAddress,
     /// Whether the connection can replace an `https://` URL: it uses TLS with a verified certificate, or auto-TLS.
     pub is_secure: bool,
     /// The connection's slot in the limit on accepted connections.
@@ -38,16 +38,16 @@ impl OfferedConnection {
 /// The address at which a peer was last reached.
 #[derive(Clone, Debug)]
 pub(super) struct Route {
-    pub address: Address,
+    pub address: RemoteAddress,
     /// The host name that the peer's certificate must match, or `None` without TLS.
     pub tls_host: Option<String>,
 }
 
 /// A reference count held by each open outbound connection.
-pub(super) type RouteUse = Arc<()>;
+pub(super) type RouteGuard = Arc<()>;
 
 #[derive(Debug)]
-enum Slot {
+enum ReverseConnectionSlot {
     Ready(OfferedConnection),
     /// The connection was used, and a replacement is expected before this deadline.
     Expected(Instant),
@@ -56,9 +56,9 @@ enum Slot {
 /// Reverse connections received from peers, and the routes for opening reverse connections to them.
 #[derive(Debug, Default)]
 pub(super) struct ReverseConnections {
-    offered: Mutex<BTreeMap<MemberId, Slot>>,
+    offered: Mutex<BTreeMap<MemberId, ReverseConnectionSlot>>,
     arrived: Notify,
-    routes: watch::Sender<BTreeMap<MemberId, (Route, RouteUse)>>,
+    routes: watch::Sender<BTreeMap<MemberId, (Route, RouteGuard)>>,
 }
 
 impl ReverseConnections {
@@ -66,10 +66,10 @@ impl ReverseConnections {
     pub(super) fn keep(&self, peer: MemberId, offered: OfferedConnection) {
         let mut slots = self.slots();
         slots.retain(|_, slot| match slot {
-            Slot::Ready(offered) => offered.is_open(),
-            Slot::Expected(until) => Instant::now() < *until,
+            ReverseConnectionSlot::Ready(offered) => offered.is_open(),
+            ReverseConnectionSlot::Expected(until) => Instant::now() < *until,
         });
-        slots.insert(peer, Slot::Ready(offered));
+        slots.insert(peer, ReverseConnectionSlot::Ready(offered));
         self.arrived.notify_waiters();
     }
 
@@ -80,18 +80,21 @@ impl ReverseConnections {
             let until = {
                 let mut slots = self.slots();
                 match slots.remove(&peer)? {
-                    Slot::Ready(offered) if needs_tls && !offered.is_secure => {
-                        slots.insert(peer, Slot::Ready(offered));
+                    ReverseConnectionSlot::Ready(offered) if needs_tls && !offered.is_secure => {
+                        slots.insert(peer, ReverseConnectionSlot::Ready(offered));
                         return None;
                     }
-                    Slot::Ready(mut offered) => {
+                    ReverseConnectionSlot::Ready(mut offered) => {
                         return offered.is_open().then(|| {
-                            slots.insert(peer, Slot::Expected(Instant::now() + CONNECT_MAX));
+                            slots.insert(
+                                peer,
+                                ReverseConnectionSlot::Expected(Instant::now() + CONNECT_MAX),
+                            );
                             offered
                         });
                     }
-                    Slot::Expected(until) => {
-                        slots.insert(peer, Slot::Expected(until));
+                    ReverseConnectionSlot::Expected(until) => {
+                        slots.insert(peer, ReverseConnectionSlot::Expected(until));
                         until
                     }
                 }
@@ -101,8 +104,8 @@ impl ReverseConnections {
     }
 
     /// Records a successful dial, after which the peer is offered reverse connections.
-    pub(super) fn note_route(&self, peer: MemberId, route: Route) -> RouteUse {
-        let mut used = RouteUse::default();
+    pub(super) fn note_route(&self, peer: MemberId, route: Route) -> RouteGuard {
+        let mut used = RouteGuard::default();
         self.routes.send_modify(|routes| {
             if let Some((_, earlier)) = routes.get(&peer) {
                 used = earlier.clone();
@@ -128,11 +131,11 @@ impl ReverseConnections {
     }
 
     /// Subscribes to the routes, keyed by the peers that are offered reverse connections.
-    pub(super) fn routes(&self) -> watch::Receiver<BTreeMap<MemberId, (Route, RouteUse)>> {
+    pub(super) fn routes(&self) -> watch::Receiver<BTreeMap<MemberId, (Route, RouteGuard)>> {
         self.routes.subscribe()
     }
 
-    fn slots(&self) -> MutexGuard<'_, BTreeMap<MemberId, Slot>> {
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<MemberId, ReverseConnectionSlot>> {
         self.offered
             .lock()
             .expect("no task panics while it holds the offers")

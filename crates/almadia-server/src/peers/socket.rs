@@ -39,14 +39,14 @@ pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
 
 /// The remote address of a peer connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Address {
+pub(super) enum RemoteAddress {
     /// A TCP address.
     Net(SocketAddr),
     /// A Unix socket path, which is empty for inbound connections.
     Unix(PathBuf),
 }
 
-impl Address {
+impl RemoteAddress {
     /// Returns the host part, which is the same for all connections from one machine.
     pub(super) fn host(&self) -> String {
         match self {
@@ -68,7 +68,7 @@ impl Address {
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for RemoteAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Net(address) => write!(f, "{address}"),

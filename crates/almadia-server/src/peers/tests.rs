@@ -347,7 +347,7 @@ async fn garbage_after_handshake_closes_the_pipe() {
         &mut raw,
         &LocalPeer::new(&identity(1, 7)),
         &hello,
-        handshake::Purpose::Lane,
+        handshake::ConnectionPurpose::Lane,
     )
     .await
     .unwrap();

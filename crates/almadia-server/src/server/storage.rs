@@ -1,13 +1,13 @@
 //! Runs the WAL and store threads, and adds advice to data directory errors.
 
 use super::ServerError;
-use crate::metrics::{LogTimer, LogTimes};
+use crate::metrics::{LogTimer, WalLatencies};
 use almadia_consensus::StorageHandle;
 use almadia_data_dir::recorded_wal_dir;
 use almadia_disk::DiskError;
 use almadia_identity::IdentityError;
 use almadia_member::bootstrap::BootstrapError;
-use almadia_member::node::{LogEnd, StorageDriver};
+use almadia_member::node::{StorageDriver, WalExitFuture};
 use almadia_store::PagingBudget;
 use almadia_store::disk::{DiskStore, StorageError};
 use almadia_wal::{Options, Wal, WalError, WalThread, Writer, spawn_thread};
@@ -20,7 +20,7 @@ use tracing::error;
 pub(super) struct StorageThreads {
     paging: Arc<PagingBudget>,
     /// WAL write and sync latencies.
-    pub(super) log_times: LogTimes,
+    pub(super) log_times: WalLatencies,
     log: Option<WalThread>,
 }
 
@@ -28,7 +28,7 @@ impl StorageThreads {
     pub(super) fn new(paging: Arc<PagingBudget>) -> Self {
         Self {
             paging,
-            log_times: LogTimes::default(),
+            log_times: WalLatencies::default(),
             log: None,
         }
     }
@@ -59,7 +59,7 @@ impl StorageDriver for StorageThreads {
         StorageHandle::spawn_thread(keeper)
     }
 
-    fn log_end(&mut self) -> LogEnd {
+    fn log_end(&mut self) -> WalExitFuture {
         let log = self.log.take().expect("a log that is driven ends once");
         Box::pin(async {
             let ended = tokio::task::spawn_blocking(|| log.join()).await;

@@ -158,7 +158,7 @@ fn start_fails_if_directory_or_port_is_in_use() {
 fn leader_pod_is_labelled() {
     let directory = tempfile::tempdir().unwrap();
     let api_runtime = runtime("api", 1, None).unwrap();
-    let api = api_runtime.block_on(crate::kubernetes::stub::Api::new());
+    let api = api_runtime.block_on(crate::kubernetes::stub::FakeApiServer::new());
     let config = ServerConfig {
         leader_label: Some(api.object("m0")),
         listen_client_urls: vec!["http://127.0.0.1:0".to_owned()],

@@ -9,7 +9,7 @@ use crate::history::{Call, History, Outcome, Refusal, Request, Revision};
 
 /// Checks compactions, reads at a revision, and watchers that were cancelled.
 pub(super) fn check(history: &History, order: &Order, findings: &mut Findings) {
-    let compactions = Compactions::of(history);
+    let compactions = CompactionTimeline::of(history);
     for call in &history.calls {
         let trouble = match &call.request {
             Request::Range(range) if range.revision > 0 => {
@@ -46,7 +46,7 @@ struct CompactionRequest {
 }
 
 /// Compactions that may have taken effect, sorted by time, with running maxima.
-struct Compactions {
+struct CompactionTimeline {
     /// Sorted by invocation time. `highest_asked` holds the running maximum revision.
     asked: Vec<CompactionRequest>,
     highest_asked: Vec<Revision>,
@@ -54,8 +54,8 @@ struct Compactions {
     done: Vec<(u64, Revision)>,
 }
 
-impl Compactions {
-    fn of(history: &History) -> Compactions {
+impl CompactionTimeline {
+    fn of(history: &History) -> CompactionTimeline {
         let mut asked: Vec<CompactionRequest> = Vec::new();
         for call in &history.calls {
             let Request::Compact(compact) = &call.request else {
@@ -83,7 +83,7 @@ impl Compactions {
         for ((_, revision), highest) in done.iter_mut().zip(highest_done) {
             *revision = highest;
         }
-        Compactions {
+        CompactionTimeline {
             asked,
             highest_asked,
             done,

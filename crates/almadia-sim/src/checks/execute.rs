@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 /// The result of executing a request.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Effect {
+pub(super) struct ExecutionResult {
     /// The response, or `None` if the key-value state does not determine it.
     pub(super) response: Option<Response>,
     /// The resulting events, in order.
@@ -20,23 +20,23 @@ pub(super) struct Effect {
 }
 
 /// Executes a request on the state at revision `at`. Writes get the next revision.
-pub(super) fn execute(request: &Request, model: &Model, at: Revision) -> Effect {
+pub(super) fn execute(request: &Request, model: &Model, at: Revision) -> ExecutionResult {
     let operation = match request.clone() {
         Request::Put(put) => OperationKind::Put(translate::put(put)),
         Request::Range(range) => OperationKind::Range(translate::range(range)),
         Request::DeleteRange(delete) => OperationKind::DeleteRange(translate::delete_range(delete)),
         Request::Txn(txn) => OperationKind::Txn(translate::txn(txn)),
         Request::LeaseRevoke(revoke) => {
-            return Effect {
+            return ExecutionResult {
                 response: Some(request.empty_response()),
                 events: events(model.revoke(revoke.id, at)),
             };
         }
-        _ => return Effect::default(),
+        _ => return ExecutionResult::default(),
     };
     // A request that etcd would reject has no effect and no valid response.
     let effect = model.carry_out(&operation, at);
-    effect.map_or_else(Effect::default, |effect| Effect {
+    effect.map_or_else(ExecutionResult::default, |effect| ExecutionResult {
         response: Some(response(effect.answer).into()),
         events: events(effect.changes),
     })

@@ -4,7 +4,7 @@
 //! this is a bipartite matching, which is solved with augmenting paths.
 
 use super::execute::{execute, lock_key};
-use super::linear::Timeline;
+use super::linear::RevisionTimeline;
 use super::witness::Witness;
 use super::{Findings, Invariant};
 use crate::history::{
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 /// The cause of a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Writer {
+pub(super) enum RevisionCause {
     /// The call with this index.
     Call(usize),
     /// A side effect of the lock, unlock or revoke call with this index, before its response or after it was abandoned.
@@ -48,8 +48,8 @@ pub(super) fn rest(
     history: &History,
     witness: &Witness,
     model: &Model,
-    timeline: &Timeline,
-    writers: &mut BTreeMap<Revision, Writer>,
+    timeline: &RevisionTimeline,
+    writers: &mut BTreeMap<Revision, RevisionCause>,
     findings: &mut Findings,
 ) {
     let candidate_index = CandidateIndex::of(history);
@@ -61,7 +61,7 @@ pub(super) fn rest(
         let fitting = candidate_index.fitting(history, events, revision, model, timeline);
         match lease_that_ended(events, revision, model) {
             Some(lease) if fitting.is_empty() => {
-                writers.insert(revision, Writer::LeaseEnd(lease));
+                writers.insert(revision, RevisionCause::LeaseEnd(lease));
             }
             // Either a call or the expiry may be the cause, so nothing is inferred.
             Some(_) => {}
@@ -79,8 +79,8 @@ pub(super) fn rest(
         let candidate_write = &candidate_index.all[candidate_write];
         let is_answered = matches!(history.calls[candidate_write.call].outcome, Outcome::Done(_));
         let writer = match candidate_write.deed {
-            WriteEffect::Whole if !is_answered => Writer::Call(candidate_write.call),
-            _ => Writer::Within(candidate_write.call),
+            WriteEffect::Whole if !is_answered => RevisionCause::Call(candidate_write.call),
+            _ => RevisionCause::Within(candidate_write.call),
         };
         writers.insert(wanting.revision, writer);
     }
@@ -235,7 +235,7 @@ impl CandidateIndex {
         events: &[Event],
         revision: Revision,
         model: &Model,
-        timeline: &Timeline,
+        timeline: &RevisionTimeline,
     ) -> Vec<usize> {
         let Some(first) = events.first() else {
             return Vec::new();

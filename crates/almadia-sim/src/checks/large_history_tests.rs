@@ -15,14 +15,14 @@ const KEYS: u64 = 50;
 const LASTING_US_MAX: u64 = 60;
 
 /// A seeded model of a fault-free cluster.
-struct World {
+struct HistoryGenerator {
     rng: TestRng,
     keys: BTreeMap<Bytes, KeyValue>,
     revision: Revision,
     history: History,
 }
 
-impl World {
+impl HistoryGenerator {
     fn key(&mut self) -> Bytes {
         format!("k{:02}", self.rng.below(KEYS)).into()
     }
@@ -138,7 +138,7 @@ impl World {
 
 #[test]
 fn detects_one_wrong_response_in_a_million_calls() {
-    let mut world = World {
+    let mut world = HistoryGenerator {
         rng: TestRng::new(7),
         keys: BTreeMap::new(),
         revision: 1,

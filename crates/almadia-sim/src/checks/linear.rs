@@ -6,7 +6,7 @@
 //! The order respects real time if and only if no call returned before a call that precedes it was invoked. A
 //! serializable read may be stale, but never from the future.
 
-use super::explain::{self, Writer};
+use super::explain::{self, RevisionCause};
 use super::linearization_point::{self, LinearizationPoint};
 use super::witness::Witness;
 use super::{Findings, Invariant};
@@ -20,15 +20,15 @@ pub struct Order {
     /// The latest revision in the witness.
     pub last: Revision,
     /// The cause of each revision.
-    pub(super) writers: BTreeMap<Revision, Writer>,
-    timeline: Timeline,
+    pub(super) writers: BTreeMap<Revision, RevisionCause>,
+    timeline: RevisionTimeline,
 }
 
 impl Order {
     /// Returns the revisions that only a lease expiry explains.
     pub(super) fn lease_ends(&self) -> impl Iterator<Item = (Revision, Lease)> {
         self.writers.iter().filter_map(|(revision, writer)| match writer {
-            Writer::LeaseEnd(lease) => Some((*revision, *lease)),
+            RevisionCause::LeaseEnd(lease) => Some((*revision, *lease)),
             _ => None,
         })
     }
@@ -48,7 +48,7 @@ impl Order {
 
 /// Bounds on the creation time of each revision.
 #[derive(Debug, Default)]
-pub(super) struct Timeline {
+pub(super) struct RevisionTimeline {
     /// Indexed by revision, starting at 0.
     moments: Vec<TimeBounds>,
 }
@@ -61,14 +61,14 @@ pub(super) struct TimeBounds {
     pub(super) latest_us: u64,
 }
 
-impl Timeline {
+impl RevisionTimeline {
     pub(super) fn at(&self, revision: Revision) -> Option<TimeBounds> {
         let place = usize::try_from(revision).ok()?;
         self.moments.get(place).copied()
     }
 
     /// Builds the timeline from the positions of all calls.
-    fn of(calls: &[Call], places: &[LinearizationPoint], last: Revision) -> Timeline {
+    fn of(calls: &[Call], places: &[LinearizationPoint], last: Revision) -> RevisionTimeline {
         let count = usize::try_from(last).unwrap_or(0) + 1;
         let nothing = TimeBounds {
             earliest_us: 0,
@@ -102,7 +102,7 @@ impl Timeline {
             let back = count - 1 - place;
             moments[back].latest_us = moments[back].latest_us.min(moments[back + 1].latest_us);
         }
-        Timeline { moments }
+        RevisionTimeline { moments }
     }
 }
 
@@ -110,17 +110,17 @@ impl Timeline {
 pub(super) fn check(history: &History, witness: &Witness, model: &Model, findings: &mut Findings) -> Order {
     let mut writers = BTreeMap::new();
     let mut places = linearization_point::all(history, witness, model, &mut writers, findings);
-    let timeline = Timeline::of(&history.calls, &places, witness.last());
+    let timeline = RevisionTimeline::of(&history.calls, &places, witness.last());
     explain::rest(history, witness, model, &timeline, &mut writers, findings);
     for (revision, writer) in &writers {
         // A matched call with an unknown outcome now has a position too.
-        if let Writer::Call(number) = writer
+        if let RevisionCause::Call(number) = writer
             && places[*number] == LinearizationPoint::Nowhere
         {
             places[*number] = LinearizationPoint::Write(*revision);
         }
     }
-    let timeline = Timeline::of(&history.calls, &places, witness.last());
+    let timeline = RevisionTimeline::of(&history.calls, &places, witness.last());
     compare_with_time(&history.calls, &places, &timeline, findings);
     Order {
         last: witness.last(),
@@ -132,7 +132,7 @@ pub(super) fn check(history: &History, witness: &Witness, model: &Model, finding
 fn compare_with_time(
     calls: &[Call],
     places: &[LinearizationPoint],
-    timeline: &Timeline,
+    timeline: &RevisionTimeline,
     findings: &mut Findings,
 ) {
     for (call, place) in calls.iter().zip(places) {

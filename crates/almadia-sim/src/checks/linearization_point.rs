@@ -3,7 +3,7 @@
 //! Real-time order is not checked here.
 
 use super::execute::execute;
-use super::explain::Writer;
+use super::explain::RevisionCause;
 use super::witness::{EMPTY_REVISION, Witness};
 use super::{Findings, Invariant};
 use crate::history::{Call, History, NormalizedResponse, Outcome, Request, Response, Revision, shown};
@@ -48,7 +48,7 @@ pub(super) fn all(
     history: &History,
     witness: &Witness,
     model: &Model,
-    writers: &mut BTreeMap<Revision, Writer>,
+    writers: &mut BTreeMap<Revision, RevisionCause>,
     findings: &mut Findings,
 ) -> Vec<LinearizationPoint> {
     let mut places = Vec::with_capacity(history.calls.len());
@@ -65,7 +65,7 @@ pub(super) fn all(
             }
         };
         if let LinearizationPoint::Write(revision) = place
-            && let Some(other) = writers.insert(revision, Writer::Call(number))
+            && let Some(other) = writers.insert(revision, RevisionCause::Call(number))
         {
             findings.add(Invariant::Linear, || {
                 format!("{call:?} was told revision {revision}, and so was {other:?}")

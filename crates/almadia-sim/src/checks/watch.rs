@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 /// Checks every watcher.
 pub(super) fn check(history: &History, witness: &Witness, model: &Model, findings: &mut Findings) {
-    let asked = Compactions::of(history);
+    let asked = RequestedCompactions::of(history);
     for watch in &history.watches {
         let Some(first) = first_revision(watch) else {
             continue;
@@ -235,7 +235,7 @@ impl<'a> WatcherResponses<'a> {
     }
 
     /// Checks that `prev_kv` is correct and present only if requested. It may be missing after a compaction.
-    fn prev_kv(&mut self, model: &Model, asked: &Compactions) {
+    fn prev_kv(&mut self, model: &Model, asked: &RequestedCompactions) {
         for received in self.batches() {
             for event in &received.response.events {
                 let before = revision(event) - 1;
@@ -261,15 +261,15 @@ fn revision(event: &Event) -> Revision {
 }
 
 /// Invocation time and revision of each compaction request.
-struct Compactions(Vec<(u64, Revision)>);
+struct RequestedCompactions(Vec<(u64, Revision)>);
 
-impl Compactions {
-    fn of(history: &History) -> Compactions {
+impl RequestedCompactions {
+    fn of(history: &History) -> RequestedCompactions {
         let asked = history.calls.iter().filter_map(|call| match &call.request {
             Request::Compact(compact) => Some((call.invoked_us, compact.revision)),
             _ => None,
         });
-        Compactions(asked.collect())
+        RequestedCompactions(asked.collect())
     }
 
     /// Returns whether `revision` may have been compacted by time `at_us`.

@@ -25,7 +25,7 @@ const ATTEMPTS_PER_MILLE: u64 = 10;
 const START_MARGIN: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug)]
-enum Attempt {
+enum UnauthorizedRequest {
     SerializableRead,
     Watch,
     Hash,
@@ -37,7 +37,7 @@ enum Attempt {
 
 /// The observed state of a machine since authentication was enabled.
 #[derive(Clone, Copy, Default)]
-struct Machine {
+struct ObservedMachine {
     is_up: bool,
     was_down: bool,
 }
@@ -52,19 +52,21 @@ pub(super) async fn run(common: SharedClientState, mut rng: SeededRng) {
         format!("authentication is enabled at {enabled_at}"),
     );
     sleep(START_MARGIN).await;
-    let mut machines = vec![Machine::default(); common.machines];
+    let mut machines = vec![ObservedMachine::default(); common.machines];
     while !common.stops() {
         for (index, machine) in machines.iter_mut().enumerate() {
             let Some(entry) = common.directory.get(index) else {
-                *machine = Machine {
+                *machine = ObservedMachine {
                     is_up: false,
                     was_down: true,
                 };
                 continue;
             };
             let attempts = match std::mem::replace(&mut machine.is_up, true) {
-                false => &Attempt::ALL[..],
-                true if rng.per_mille(ATTEMPTS_PER_MILLE) => std::slice::from_ref(rng.pick(&Attempt::ALL)),
+                false => &UnauthorizedRequest::ALL[..],
+                true if rng.per_mille(ATTEMPTS_PER_MILLE) => {
+                    std::slice::from_ref(rng.pick(&UnauthorizedRequest::ALL))
+                }
                 true => &[],
             };
             for &attempt in attempts {
@@ -82,7 +84,7 @@ pub(super) async fn run(common: SharedClientState, mut rng: SeededRng) {
     }
 }
 
-impl Attempt {
+impl UnauthorizedRequest {
     const ALL: [Self; 6] = [
         Self::SerializableRead,
         Self::Watch,

@@ -29,7 +29,7 @@ const NAME_END: &str = "lock0";
 /// Maximum number of queue reads before the client gives up.
 const LOOKS_MAX: usize = 40;
 
-struct Locker {
+struct LockContender {
     common: SharedClientState,
     client: u64,
     machine: usize,
@@ -52,7 +52,7 @@ enum QueuePosition {
 pub(super) async fn lock_on(common: SharedClientState, number: u64, mut rng: SeededRng) {
     let machine = rng.below(common.machines as u64) as usize;
     let client = FIRST + number;
-    let mut locker = Locker {
+    let mut locker = LockContender {
         common,
         client,
         machine,
@@ -65,7 +65,7 @@ pub(super) async fn lock_on(common: SharedClientState, number: u64, mut rng: See
     }
 }
 
-impl Locker {
+impl LockContender {
     async fn call(&mut self, request: impl Into<Request>) -> Outcome {
         let outcome = self.common.call(self.client, self.machine, request).await;
         if !matches!(outcome, Outcome::Done(_)) {

@@ -30,7 +30,7 @@ struct HeldLease {
     renewals: u64,
 }
 
-struct Caller {
+struct WorkloadClient {
     common: SharedClientState,
     number: u64,
     rng: SeededRng,
@@ -45,7 +45,7 @@ struct Caller {
 /// Sends requests until the run ends.
 pub async fn call_on(common: SharedClientState, number: u64, mut rng: SeededRng) {
     let machine = rng.below(common.machines as u64) as usize;
-    let mut caller = Caller {
+    let mut caller = WorkloadClient {
         common,
         number,
         rng,
@@ -64,7 +64,7 @@ pub async fn call_on(common: SharedClientState, number: u64, mut rng: SeededRng)
     }
 }
 
-impl Caller {
+impl WorkloadClient {
     async fn once(&mut self) {
         if self.rng.per_mille(100) {
             self.machine = self.rng.below(self.common.machines as u64) as usize;

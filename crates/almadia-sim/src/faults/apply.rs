@@ -1,16 +1,16 @@
 //! Injects faults into a simulated cluster and reverts the temporary ones.
 
-use super::operator::{Job, Operator, OperatorAction};
+use super::operator::{MembershipJob, Operator, OperatorAction};
 use super::quorum::KnownMembers;
 use super::{Fault, ScheduledFault};
 use crate::history::Disturbance;
 use crate::rng::SeededRng;
 use crate::world::World;
-use crate::world::host::{DiskPace, Event, Host, PLENTY_BYTES, PowerState};
+use crate::world::host::{DiskLatency, Event, Host, PLENTY_BYTES, PowerState};
 use crate::world::net::{Net, NetworkConditions};
 use almadia_command::MemberId;
 use almadia_consensus::ClusterMember;
-use almadia_disk::{Disk, Failure, Fault as DiskFault, Loss, Operation};
+use almadia_disk::{Disk, Failure, Fault as DiskFault, Operation, PowerLossMode};
 use almadia_member::bootstrap::InitialState;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ const DISTURBED_MS: u64 = 14_000;
 
 /// An action that ends a fault.
 #[derive(Clone, Debug)]
-pub(super) enum Undo {
+pub(super) enum RecoveryAction {
     Cuts(Vec<(usize, usize)>),
     NetworkConditions,
     Pace(usize),
@@ -67,7 +67,7 @@ pub struct Applier {
     /// A pending scale-down cancellation, as (previous size, deadline, leader downtime). It fires when the first member
     /// has drained its clients.
     pub(super) cancels: Option<(u32, u64, u64)>,
-    undo: Vec<(u64, Undo)>,
+    undo: Vec<(u64, RecoveryAction)>,
     operator: Operator,
     pub(super) rng: SeededRng,
     /// Number of injected faults by kind.
@@ -180,7 +180,7 @@ impl Applier {
             .into_iter()
             .partition(|(at_ms, _)| *at_ms <= now_ms);
         self.undo = later;
-        let due: Vec<(u64, Undo)> = due;
+        let due: Vec<(u64, RecoveryAction)> = due;
         for (_, undo) in due {
             self.take_back(undo, world);
         }
@@ -209,7 +209,7 @@ impl Applier {
         let lasting = self
             .undo
             .iter()
-            .filter(|(_, undo)| !matches!(undo, Undo::Name { .. }));
+            .filter(|(_, undo)| !matches!(undo, RecoveryAction::Name { .. }));
         world.hosts.iter().filter(is_down).count() + lasting.count()
     }
 
@@ -222,7 +222,7 @@ impl Applier {
                 world
                     .trace
                     .tell(now_ms, format!("m{machine} has voted and loses power"));
-                lose_power(world, &net, *machine, Loss::DropUnsynced, *down_ms);
+                lose_power(world, &net, *machine, PowerLossMode::DropUnsynced, *down_ms);
             }
             !has_voted && now_ms < *until_ms
         });
@@ -263,9 +263,9 @@ impl Applier {
         }
     }
 
-    fn take_back(&mut self, undo: Undo, world: &mut World) {
+    fn take_back(&mut self, undo: RecoveryAction, world: &mut World) {
         match undo {
-            Undo::Cuts(cuts) => {
+            RecoveryAction::Cuts(cuts) => {
                 for cut in cuts {
                     let held = self.cuts.entry(cut).or_default();
                     *held = held.saturating_sub(1);
@@ -274,18 +274,18 @@ impl Applier {
                     }
                 }
             }
-            Undo::NetworkConditions => world.net.set_weather(NetworkConditions::default()),
-            Undo::Pace(host) => world.hosts[host].restore_pace(),
-            Undo::Inspection(machine) => {
+            RecoveryAction::NetworkConditions => world.net.set_weather(NetworkConditions::default()),
+            RecoveryAction::Pace(host) => world.hosts[host].restore_pace(),
+            RecoveryAction::Inspection(machine) => {
                 // Otherwise a misdirected write still pending on a slow disk could corrupt it after the check.
                 world.hosts[machine].disk.clear_faults();
                 self.inspect(machine, world);
             }
-            Undo::Name { dialer, ordinal } => super::platform::point(world, dialer, ordinal),
-            Undo::Api => super::platform::api_answers(world),
-            Undo::Volumes { one, other } => super::platform::swap(world, one, other),
-            Undo::Capacity(host) => world.hosts[host].disk.set_capacity(PLENTY_BYTES),
-            Undo::Clock(host) => {
+            RecoveryAction::Name { dialer, ordinal } => super::platform::point(world, dialer, ordinal),
+            RecoveryAction::Api => super::platform::api_answers(world),
+            RecoveryAction::Volumes { one, other } => super::platform::swap(world, one, other),
+            RecoveryAction::Capacity(host) => world.hosts[host].disk.set_capacity(PLENTY_BYTES),
+            RecoveryAction::Clock(host) => {
                 let now_ms = world.now_ms();
                 world.hosts[host].set_clock(now_ms, 0);
             }
@@ -301,14 +301,14 @@ impl Applier {
         self.inspected.insert(machine);
     }
 
-    pub(super) fn later(&mut self, world: &World, for_ms: u64, undo: Undo) {
+    pub(super) fn later(&mut self, world: &World, for_ms: u64, undo: RecoveryAction) {
         self.undo.push((world.now_ms() + for_ms, undo));
     }
 
     /// Whether two pods have each other's volumes.
     pub(super) fn has_swapped(&self) -> bool {
         let mut undo = self.undo.iter();
-        undo.any(|(_, undo)| matches!(undo, Undo::Volumes { .. }))
+        undo.any(|(_, undo)| matches!(undo, RecoveryAction::Volumes { .. }))
     }
 
     pub(super) fn cut(&mut self, world: &World, cuts: Vec<(usize, usize)>, for_ms: u64) {
@@ -316,7 +316,7 @@ impl Applier {
             *self.cuts.entry(*cut).or_default() += 1;
             world.net.cut(cut.0, cut.1, true);
         }
-        self.later(world, for_ms, Undo::Cuts(cuts));
+        self.later(world, for_ms, RecoveryAction::Cuts(cuts));
     }
 
     /// Injects one fault. Returns false if it is not applicable in the current state.
@@ -336,7 +336,7 @@ impl Applier {
             Fault::PowerLossAll { loss, down_ms } => {
                 for host in 0..machines {
                     let loss = match loss {
-                        Loss::Seeded(seed) => Loss::Seeded(seed ^ host as u64),
+                        PowerLossMode::Seeded(seed) => PowerLossMode::Seeded(seed ^ host as u64),
                         other => other,
                     };
                     lose_power(world, &net, host, loss, down_ms);
@@ -394,7 +394,7 @@ impl Applier {
             | Fault::SlowNetwork { for_ms, .. }
             | Fault::HoldOwn { for_ms } => {
                 net.set_weather(network_conditions(fault));
-                self.later(world, for_ms, Undo::NetworkConditions);
+                self.later(world, for_ms, RecoveryAction::NetworkConditions);
             }
             Fault::SlowDisk {
                 host,
@@ -402,7 +402,7 @@ impl Applier {
                 for_ms,
             } => {
                 world.hosts[host].pace = disk_pace(sync_ms, fault.is_steady());
-                self.later(world, for_ms, Undo::Pace(host));
+                self.later(world, for_ms, RecoveryAction::Pace(host));
             }
             Fault::FullDisk { host, for_ms } => {
                 world.hosts[host].has_had_disk_errors = true;
@@ -413,7 +413,7 @@ impl Applier {
                     .rng
                     .below(world.hosts[host].flags.recent_bytes.unwrap_or(64 * 1024));
                 disk.set_capacity(space.total_bytes - space.free_bytes + left);
-                self.later(world, for_ms, Undo::Capacity(host));
+                self.later(world, for_ms, RecoveryAction::Capacity(host));
             }
             Fault::WriteError { host, skip } => return fail(world, host, Operation::Write, skip),
             Fault::SyncError { host, skip } => return fail(world, host, Operation::Sync, skip),
@@ -428,7 +428,7 @@ impl Applier {
             Fault::ClockRate { host, ppm, for_ms } => {
                 world.hosts[host].set_clock(now_ms, ppm);
                 self.fastest_ppm = self.fastest_ppm.max(ppm.max(0) as u64);
-                self.later(world, for_ms, Undo::Clock(host));
+                self.later(world, for_ms, RecoveryAction::Clock(host));
             }
             Fault::ClockLeap { host, by_ms } => return world.hosts[host].leap(now_ms, by_ms),
             Fault::Purge { host } => return purge(world, host),
@@ -494,7 +494,7 @@ impl Applier {
             self.inspect(machine, world);
         } else if let Fault::BlocksRot { choice, .. } = *fault {
             rot_blocks(disk, choice);
-            self.later(world, ASTRAY_MS, Undo::Inspection(machine));
+            self.later(world, ASTRAY_MS, RecoveryAction::Inspection(machine));
         } else if let Some(bit) = bit {
             let Some((name, offset, bit)) = bit else {
                 return false;
@@ -513,7 +513,7 @@ impl Applier {
                 failure: Failure::Misdirected { by_bytes },
                 forever: false,
             });
-            self.later(world, ASTRAY_MS, Undo::Inspection(machine));
+            self.later(world, ASTRAY_MS, RecoveryAction::Inspection(machine));
             purge(world, machine);
         }
         self.damaged.insert(machine, id);
@@ -531,7 +531,7 @@ impl Applier {
         host.power = PowerState::Off;
         host.flags.state = InitialState::Existing;
         host.flags.initial = everybody;
-        self.operator.wants(Job::Replace(machine, old));
+        self.operator.wants(MembershipJob::Replace(machine, old));
     }
 
     fn grow(&mut self, world: &mut World) -> bool {
@@ -564,7 +564,7 @@ impl Applier {
         {
             return false;
         }
-        self.operator.wants(Job::Remove(machine, id));
+        self.operator.wants(MembershipJob::Remove(machine, id));
         true
     }
 }
@@ -587,7 +587,7 @@ pub(super) fn leader_of(world: &World) -> usize {
     leading.max().map_or(0, |(_, machine)| machine)
 }
 
-fn lose_power(world: &mut World, net: &Net, machine: usize, loss: Loss, down_ms: u64) -> bool {
+fn lose_power(world: &mut World, net: &Net, machine: usize, loss: PowerLossMode, down_ms: u64) -> bool {
     let start_ms = world.now_ms() + down_ms;
     let host = &mut world.hosts[machine];
     if host.power == PowerState::Off {
@@ -645,17 +645,17 @@ fn transfer(world: &mut World, to: usize) -> bool {
     true
 }
 
-fn disk_pace(sync_ms: u64, is_steady: bool) -> DiskPace {
-    let fair = DiskPace::default();
+fn disk_pace(sync_ms: u64, is_steady: bool) -> DiskLatency {
+    let fair = DiskLatency::default();
     match is_steady {
-        true => DiskPace {
+        true => DiskLatency {
             sync_ms_max: 0,
             stall_per_mille: 1000,
             stall_ms: sync_ms,
             // The end of the fault cannot interrupt a job on the storage thread.
             keeper_ms_max: (SYNCS_OF_A_JOB * sync_ms).min(KEEPER_MS_MAX),
         },
-        false => DiskPace {
+        false => DiskLatency {
             sync_ms_max: sync_ms,
             keeper_ms_max: SYNCS_OF_A_JOB * sync_ms,
             ..fair

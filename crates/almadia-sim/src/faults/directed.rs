@@ -5,7 +5,7 @@
 
 use super::{Fault, LEADER, ScheduledFault};
 use crate::rng::SeededRng;
-use almadia_disk::Loss;
+use almadia_disk::PowerLossMode;
 
 /// Length of the seed cycle. The last five seeds of each cycle are directed.
 const ROUND: u64 = 20;
@@ -13,7 +13,7 @@ const ROUND: u64 = 20;
 /// Returns the faults for a directed seed, or `None` for any other seed.
 pub fn directed(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<Vec<ScheduledFault>> {
     let kind = (seed % ROUND).checked_sub(ROUND - 5)?;
-    let mut plan = Plan {
+    let mut plan = DirectedPlanBuilder {
         rng: SeededRng::new(seed, "directed"),
         size,
         planned: Vec::new(),
@@ -41,13 +41,13 @@ pub fn directed(seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Option<V
     Some(plan.planned)
 }
 
-struct Plan {
+struct DirectedPlanBuilder {
     rng: SeededRng,
     size: usize,
     planned: Vec<ScheduledFault>,
 }
 
-impl Plan {
+impl DirectedPlanBuilder {
     fn at(&mut self, at_ms: u64, fault: Fault) {
         self.planned.push(ScheduledFault { at_ms, fault });
     }
@@ -76,7 +76,7 @@ impl Plan {
         self.all_disks_slow_but_leader(at_ms, sync_ms);
         let fault = Fault::PowerLoss {
             host,
-            loss: Loss::DropUnsynced,
+            loss: PowerLossMode::DropUnsynced,
             down_ms: 100,
         };
         let after_ms = self.rng.between(300, 1_500);
@@ -102,7 +102,7 @@ impl Plan {
             self.at(at_ms, Fault::SyncError { host, skip });
         }
         let after_ms = self.rng.between(20, 600);
-        let loss = Loss::DropUnsynced;
+        let loss = PowerLossMode::DropUnsynced;
         self.at(at_ms + after_ms, Fault::PowerLossAll { loss, down_ms: 100 });
     }
 
@@ -119,7 +119,7 @@ impl Plan {
         }
         let after_ms = self.rng.between(600, 3_000);
         let down_ms = self.rng.between(50, 200);
-        let loss = Loss::DropUnsynced;
+        let loss = PowerLossMode::DropUnsynced;
         self.at(at_ms + after_ms, Fault::PowerLossAll { loss, down_ms });
     }
 

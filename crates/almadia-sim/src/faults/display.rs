@@ -1,7 +1,7 @@
 //! Formats faults for human-readable timelines.
 
 use super::{Fault, LEADER};
-use almadia_disk::Loss;
+use almadia_disk::PowerLossMode;
 use std::fmt;
 
 impl fmt::Display for Fault {
@@ -194,11 +194,11 @@ fn machines(group: u64) -> String {
     }
 }
 
-fn kept(loss: Loss) -> &'static str {
+fn kept(loss: PowerLossMode) -> &'static str {
     match loss {
-        Loss::DropUnsynced => "what was not synced is gone",
-        Loss::KeepAll => "all that was written is there",
-        Loss::Seeded(_) => "some of what was not synced is there",
+        PowerLossMode::DropUnsynced => "what was not synced is gone",
+        PowerLossMode::KeepAll => "all that was written is there",
+        PowerLossMode::Seeded(_) => "some of what was not synced is there",
     }
 }
 

@@ -3,7 +3,7 @@
 use super::directed::directed;
 use super::{Fault, ScheduledFault, degraded};
 use crate::rng::SeededRng;
-use almadia_disk::Loss;
+use almadia_disk::PowerLossMode;
 
 /// Number of basic fault kinds. The [`degraded`] kinds are numbered after them.
 const KINDS: u64 = 26;
@@ -77,11 +77,11 @@ impl FaultGenerator {
         *self.rng.pick(&[200, 700, 1_500, 3_000, 8_000])
     }
 
-    fn loss(&mut self) -> Loss {
+    fn loss(&mut self) -> PowerLossMode {
         match self.rng.below(4) {
-            0 => Loss::DropUnsynced,
-            1 => Loss::KeepAll,
-            _ => Loss::Seeded(self.rng.draw()),
+            0 => PowerLossMode::DropUnsynced,
+            1 => PowerLossMode::KeepAll,
+            _ => PowerLossMode::Seeded(self.rng.draw()),
         }
     }
 

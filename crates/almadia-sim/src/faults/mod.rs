@@ -21,7 +21,7 @@ pub use platform::scale;
 pub use sets::draw as draw_for_set;
 pub use themes::draw as draw_for_theme;
 
-use almadia_disk::Loss;
+use almadia_disk::PowerLossMode;
 use std::fmt;
 
 #[doc(hidden)]
@@ -46,11 +46,19 @@ pub enum Fault {
     /// A process is killed, and restarts later.
     Kill { host: usize, down_ms: u64 },
     /// A machine loses power.
-    PowerLoss { host: usize, loss: Loss, down_ms: u64 },
+    PowerLoss {
+        host: usize,
+        loss: PowerLossMode,
+        down_ms: u64,
+    },
     /// All machines lose power at once.
-    PowerLossAll { loss: Loss, down_ms: u64 },
+    PowerLossAll { loss: PowerLossMode, down_ms: u64 },
     /// A machine loses power after `calls` more disk calls, possibly in the middle of an operation.
-    PowerLossInside { host: usize, calls: u64, loss: Loss },
+    PowerLossInside {
+        host: usize,
+        calls: u64,
+        loss: PowerLossMode,
+    },
     /// A machine loses power right after its member granted a vote to another member.
     PowerLossAtVote {
         host: usize,
@@ -252,9 +260,9 @@ impl Fault {
         match self {
             Fault::Kill { .. } => "crash",
             Fault::PowerLoss { loss, .. } => match loss {
-                Loss::Seeded(_) => "power loss, torn and reordered",
-                Loss::KeepAll => "power loss, all kept",
-                Loss::DropUnsynced => "power loss",
+                PowerLossMode::Seeded(_) => "power loss, torn and reordered",
+                PowerLossMode::KeepAll => "power loss, all kept",
+                PowerLossMode::DropUnsynced => "power loss",
             },
             Fault::PowerLossAll { .. } => "power loss of all",
             Fault::PowerLossInside { .. } => "power loss inside a write",

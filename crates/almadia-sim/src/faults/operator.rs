@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 
 /// A membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Job {
+pub enum MembershipJob {
     /// Adds a member with an empty disk on this machine, replacing the machine's lost member if there is one.
     Replace(usize, Option<MemberId>),
     /// Removes the member of a machine.
@@ -38,7 +38,7 @@ pub enum OperatorAction {
 /// The operator's pending jobs and actions.
 #[derive(Default)]
 struct OperatorQueue {
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<MembershipJob>,
     wishes: Vec<OperatorAction>,
     is_busy: bool,
 }
@@ -71,7 +71,7 @@ impl Operator {
     }
 
     /// Enqueues a job.
-    pub fn wants(&self, job: Job) {
+    pub fn wants(&self, job: MembershipJob) {
         self.desk().jobs.push_back(job);
     }
 
@@ -102,10 +102,10 @@ impl Operator {
         }
     }
 
-    async fn work(&self, job: Job) {
+    async fn work(&self, job: MembershipJob) {
         match job {
-            Job::Remove(_, id) => self.remove(id).await,
-            Job::Replace(machine, old) => {
+            MembershipJob::Remove(_, id) => self.remove(id).await,
+            MembershipJob::Replace(machine, old) => {
                 if let Some(old) = old {
                     self.remove(old).await;
                 }

@@ -4,7 +4,7 @@
 //! one ordinal lacks its data at a time, and the set does not shrink meanwhile.
 
 use super::Fault;
-use super::apply::{Applier, Undo, leader_of};
+use super::apply::{Applier, RecoveryAction, leader_of};
 use crate::world::World;
 use crate::world::host::PowerState;
 use crate::world::set::leader;
@@ -44,7 +44,7 @@ impl Applier {
                 if let Some(set) = &world.set {
                     set.api.set_down(true);
                 }
-                self.later(world, for_ms, Undo::Api);
+                self.later(world, for_ms, RecoveryAction::Api);
                 true
             }
             _ => false,
@@ -143,7 +143,7 @@ impl Applier {
     fn announce(&mut self, world: &World, ordinal: usize, stale_ms: u64) {
         for dialer in 0..world.hosts.len() {
             let for_ms = self.rng.between(0, stale_ms);
-            self.later(world, for_ms, Undo::Name { dialer, ordinal });
+            self.later(world, for_ms, RecoveryAction::Name { dialer, ordinal });
         }
     }
 
@@ -209,7 +209,7 @@ impl Applier {
             return false;
         }
         swap(world, one, other);
-        self.later(world, for_ms, Undo::Volumes { one, other });
+        self.later(world, for_ms, RecoveryAction::Volumes { one, other });
         true
     }
 }

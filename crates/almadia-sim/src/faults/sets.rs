@@ -5,7 +5,7 @@
 use super::{Fault, ScheduledFault};
 use crate::rng::SeededRng;
 use crate::world::set::{PODS_MAX, SPARE};
-use almadia_disk::Loss;
+use almadia_disk::PowerLossMode;
 
 /// Target sizes, used in turn.
 const SIZES: [u32; 4] = [3, 5, 3, 1];
@@ -116,17 +116,17 @@ impl SetFaultGenerator {
             },
             2 => Fault::PowerLoss {
                 host,
-                loss: Loss::Seeded(self.rng.draw()),
+                loss: PowerLossMode::Seeded(self.rng.draw()),
                 down_ms: self.down_ms(),
             },
             3 => Fault::PowerLossAll {
-                loss: Loss::DropUnsynced,
+                loss: PowerLossMode::DropUnsynced,
                 down_ms: self.down_ms(),
             },
             4 => Fault::PowerLossInside {
                 host,
                 calls: self.rng.between(0, 40),
-                loss: Loss::Seeded(self.rng.draw()),
+                loss: PowerLossMode::Seeded(self.rng.draw()),
             },
             5 => Fault::Pause {
                 host,

@@ -31,7 +31,7 @@ const MARGIN_MS: u64 = 5_000;
 const AFTERMATH_MS: u64 = 6_000;
 
 /// Schedules stress episodes, one at a time.
-pub(crate) struct Stress {
+pub(crate) struct StressScheduler {
     rng: SeededRng,
     until_ms: u64,
     ends_at_ms: u64,
@@ -40,7 +40,7 @@ pub(crate) struct Stress {
     pub(crate) disturbances: Vec<Disturbance>,
 }
 
-impl Stress {
+impl StressScheduler {
     pub(crate) fn new(seed: u64, until_ms: u64) -> Self {
         Self {
             rng: SeededRng::new(seed, "stress"),

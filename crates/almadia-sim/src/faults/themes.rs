@@ -5,14 +5,14 @@
 use super::{Fault, LEADER, ScheduledFault};
 use crate::rng::SeededRng;
 use crate::theme::RunProfile;
-use almadia_disk::Loss;
+use almadia_disk::PowerLossMode;
 
 /// Interval between disk corruptions. The first disk must be replaced before the second is corrupted.
 const ROT_PAUSE_MS: (u64, u64) = (10_000, 14_000);
 
 /// Generates all faults of a run with this theme.
 pub fn draw(theme: RunProfile, seed: u64, size: usize, from_ms: u64, until_ms: u64) -> Vec<ScheduledFault> {
-    let mut plan = Plan {
+    let mut plan = ThemedPlanBuilder {
         rng: SeededRng::new(seed, "theme"),
         size,
         planned: Vec::new(),
@@ -40,13 +40,13 @@ pub fn draw(theme: RunProfile, seed: u64, size: usize, from_ms: u64, until_ms: u
     plan.planned
 }
 
-struct Plan {
+struct ThemedPlanBuilder {
     rng: SeededRng,
     size: usize,
     planned: Vec<ScheduledFault>,
 }
 
-impl Plan {
+impl ThemedPlanBuilder {
     fn at(&mut self, at_ms: u64, fault: Fault) {
         self.planned.push(ScheduledFault { at_ms, fault });
     }
@@ -161,7 +161,7 @@ impl Plan {
         self.at(at_ms + after_ms, network_conditions);
         let power = Fault::PowerLoss {
             host,
-            loss: Loss::DropUnsynced,
+            loss: PowerLossMode::DropUnsynced,
             down_ms: self.rng.between(20, 200),
         };
         self.at(at_ms + after_ms + 20, power);

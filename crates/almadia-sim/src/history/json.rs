@@ -20,12 +20,12 @@ pub(super) trait Json: Sized {
 }
 
 /// Copies fields between a JSON object and a message, in either direction.
-pub(super) struct Fields {
+pub(super) struct FieldMapper {
     json: Value,
     is_read: bool,
 }
 
-impl Fields {
+impl FieldMapper {
     /// Maps a required field. A path such as `outer/inner` refers to a nested object.
     fn field<T: Json>(&mut self, path: &str, field: &mut T) -> Result<(), JsonError> {
         if !self.is_read {
@@ -57,12 +57,12 @@ impl Fields {
 
 /// A message that can enumerate its fields.
 pub(super) trait ListFields: Clone + Default {
-    fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError>;
+    fn list(&mut self, fields: &mut FieldMapper) -> Result<(), JsonError>;
 }
 
 impl<T: ListFields> Json for T {
     fn to_json(&self) -> Value {
-        let mut fields = Fields {
+        let mut fields = FieldMapper {
             json: json!({}),
             is_read: false,
         };
@@ -73,7 +73,7 @@ impl<T: ListFields> Json for T {
 
     fn from_json(value: &Value) -> Result<Self, JsonError> {
         let mut message = T::default();
-        message.list(&mut Fields {
+        message.list(&mut FieldMapper {
             json: value.clone(),
             is_read: true,
         })?;
@@ -136,7 +136,7 @@ impl<T: Json> Json for Vec<T> {
 /// Declares the fields of messages, each with its kind, JSON name and Rust name.
 macro_rules! listed {
     ($($message:ident { $($how:ident $name:literal $field:ident),* })*) => { $(impl ListFields for $message {
-        fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError> {
+        fn list(&mut self, fields: &mut FieldMapper) -> Result<(), JsonError> {
             $(fields.$how($name, &mut self.$field)?;)*
             Ok(())
         }
@@ -189,7 +189,7 @@ listed! {
 }
 
 impl ListFields for Compare {
-    fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError> {
+    fn list(&mut self, fields: &mut FieldMapper) -> Result<(), JsonError> {
         fields.field("span/key", &mut self.key)?;
         fields.optional("span/range_end", &mut self.range_end)?;
         let mut result = self.result().as_str_name().to_lowercase();
@@ -205,7 +205,7 @@ impl ListFields for Compare {
 }
 
 impl ListFields for WatchCreateRequest {
-    fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError> {
+    fn list(&mut self, fields: &mut FieldMapper) -> Result<(), JsonError> {
         fields.field("span/key", &mut self.key)?;
         fields.optional("span/range_end", &mut self.range_end)?;
         fields.optional("start_revision", &mut self.start_revision)?;
@@ -292,7 +292,7 @@ impl Json for ResponseOp {
 }
 
 impl ListFields for Event {
-    fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError> {
+    fn list(&mut self, fields: &mut FieldMapper) -> Result<(), JsonError> {
         let is_put = match fields.is_read {
             true => fields.json.get("put").is_some(),
             false => self.is_put(),
@@ -326,7 +326,7 @@ impl Json for WatchResponse {
 
     fn from_json(value: &Value) -> Result<Self, JsonError> {
         let (report, content) = untagged(value)?;
-        let mut fields = Fields {
+        let mut fields = FieldMapper {
             json: content.clone(),
             is_read: true,
         };
@@ -350,7 +350,7 @@ impl Json for WatchResponse {
 }
 
 impl ListFields for Call {
-    fn list(&mut self, fields: &mut Fields) -> Result<(), JsonError> {
+    fn list(&mut self, fields: &mut FieldMapper) -> Result<(), JsonError> {
         fields.field("client", &mut self.client)?;
         fields.optional("member", &mut self.member)?;
         fields.field("invoked_us", &mut self.invoked_us)?;

@@ -7,6 +7,9 @@ use tokio::sync::watch;
 #[doc(hidden)]
 pub use self::CallGuard as UnderWay;
 
+#[doc(hidden)]
+pub use self::InFlightCalls as Calls;
+
 #[derive(Clone, Copy, Debug, Default)]
 struct CallCount {
     in_flight: usize,
@@ -15,13 +18,13 @@ struct CallCount {
 
 /// The in-flight calls of one process. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub struct Calls(watch::Sender<CallCount>);
+pub struct InFlightCalls(watch::Sender<CallCount>);
 
 /// A guard for an in-flight call.
 #[derive(Debug)]
 pub struct CallGuard(watch::Sender<CallCount>);
 
-impl Calls {
+impl InFlightCalls {
     /// Begins a call, unless the process is stopping.
     pub fn begin(&self) -> Option<CallGuard> {
         let is_taken = self.0.send_if_modified(|counted| {

@@ -1,6 +1,6 @@
 //! Lists the running members so that clients can find them.
 
-use super::calls::Calls;
+use super::calls::InFlightCalls;
 use super::host::Host;
 use crate::clients::serve;
 use almadia_etcd::ApiService;
@@ -17,7 +17,7 @@ pub struct Entry {
     /// The runtime of the member's process. Its tasks are dropped when the process dies.
     pub process: Handle,
     /// Tracker of in-flight calls.
-    pub calls: Calls,
+    pub calls: InFlightCalls,
     /// The member's API layer.
     pub edge: ApiService<Member>,
 }

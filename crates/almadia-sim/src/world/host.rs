@@ -4,16 +4,16 @@
 //! process can be killed between two awaits, be paused, or have a drifting clock. The WAL writer is driven from here,
 //! with a write and its sync as separate events.
 
-use super::calls::Calls;
+use super::calls::InFlightCalls;
 use super::incarnation::{Flags, ProcessEnvironment, SharedProcessState, live_in, look};
 use super::load::ProcessLoad;
 use super::net::{GrantedVote, Net};
 use super::wall_clock::WallClock;
 use crate::faults::version_hold;
-use crate::features::Features;
+use crate::features::RunFeatures;
 use crate::rng::SeededRng;
 use almadia_command::{ClusterVersion, MemberId};
-use almadia_disk::{Loss, MemDisk};
+use almadia_disk::{MemDisk, PowerLossMode};
 use almadia_member::Member;
 use almadia_member::node::{PeerIdentity, StopReason};
 use almadia_wal::{LogId, Vote, Wal, Writer};
@@ -26,6 +26,9 @@ use tokio::time::Instant;
 
 #[doc(hidden)]
 pub use self::PowerState as Power;
+
+#[doc(hidden)]
+pub use self::DiskLatency as DiskPace;
 
 /// Delay before the supervisor restarts an exited process.
 const RESTART_MS: u64 = 300;
@@ -41,7 +44,7 @@ const GRACE_MS: u64 = 10_000;
 
 /// The latency profile of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DiskPace {
+pub struct DiskLatency {
     /// Maximum latency of a normal sync.
     pub sync_ms_max: u64,
     /// Probability, per mille, that a sync stalls.
@@ -52,7 +55,7 @@ pub struct DiskPace {
     pub keeper_ms_max: u64,
 }
 
-impl Default for DiskPace {
+impl Default for DiskLatency {
     fn default() -> Self {
         Self {
             sync_ms_max: 3,
@@ -153,12 +156,12 @@ pub struct Host {
     /// The machine's wall clock.
     pub(crate) wall_clock: WallClock,
     /// Current disk latency.
-    pub pace: DiskPace,
+    pub pace: DiskLatency,
     /// The data loss to apply when a power loss scheduled inside a disk operation occurs.
-    pub dies_inside: Option<Loss>,
+    pub dies_inside: Option<PowerLossMode>,
     /// Whether the disk has been full or has returned errors during this run.
     pub(crate) has_had_disk_errors: bool,
-    pub(super) features: Features,
+    pub(super) features: RunFeatures,
     /// Whether the member joins as a read replica.
     pub(crate) is_replica: bool,
     /// The simulated CPU and memory load of the current process.
@@ -240,10 +243,10 @@ impl Host {
             clock_ppm: 0,
             leapt_until_ms: 0,
             wall_clock: WallClock::default(),
-            pace: DiskPace::default(),
+            pace: DiskLatency::default(),
             dies_inside: None,
             has_had_disk_errors: false,
-            features: Features::default(),
+            features: RunFeatures::default(),
             is_replica: false,
             load: ProcessLoad::default(),
             life: None,
@@ -274,7 +277,7 @@ impl Host {
 
     /// Returns whether the machine is healthy: it has no disk or clock fault and is not shutting down.
     pub fn is_sound(&self, now_ms: u64) -> bool {
-        self.is_intact(now_ms) && self.pace == DiskPace::default() && !self.load.state().is_busy
+        self.is_intact(now_ms) && self.pace == DiskLatency::default() && !self.load.state().is_busy
     }
 
     /// Like `is_sound`, but allows a slow disk and expensive entries.
@@ -316,7 +319,7 @@ impl Host {
 
     /// Restores normal disk latency. The sync in progress completes immediately.
     pub(crate) fn restore_pace(&mut self) {
-        self.pace = DiskPace::default();
+        self.pace = DiskLatency::default();
         if let Some(at_ms) = self.life.as_mut().and_then(|life| life.sync_at_ms.as_mut()) {
             *at_ms = 0;
         }
@@ -330,9 +333,9 @@ impl Host {
     }
 
     /// Returns the tracker of in-flight client calls.
-    pub fn calls(&self) -> Calls {
+    pub fn calls(&self) -> InFlightCalls {
         let life = self.life.as_ref();
-        life.map_or_else(Calls::default, |life| look(&life.signs).calls.clone())
+        life.map_or_else(InFlightCalls::default, |life| look(&life.signs).calls.clone())
     }
 
     /// Returns the log once it is open.
@@ -514,7 +517,7 @@ impl Host {
     }
 
     /// Cuts the power. `loss` determines which unsynced bytes are lost.
-    pub fn lose_power(&mut self, net: &Net, loss: Loss) {
+    pub fn lose_power(&mut self, net: &Net, loss: PowerLossMode) {
         self.end_life(net, true);
         self.disk.power_loss(loss);
         self.dies_inside = None;
@@ -567,7 +570,7 @@ impl Host {
         };
         match &event {
             Some(Event::DiedInside) => {
-                let loss = self.dies_inside.unwrap_or(Loss::DropUnsynced);
+                let loss = self.dies_inside.unwrap_or(PowerLossMode::DropUnsynced);
                 self.lose_power(net, loss);
                 self.start_again(now_ms + RESTART_MS);
             }

@@ -2,18 +2,18 @@
 //!
 //! Its disk, network, clock and random numbers come from the simulation.
 
-use super::calls::Calls;
+use super::calls::InFlightCalls;
 use super::load::ProcessLoad;
-use super::net::{HostIndex, Net, SimListener, Wire};
+use super::net::{HostIndex, Net, SimDialer, SimListener};
 use super::set::SetFlags;
-use crate::features::{Features, SHORT_CHECKPOINT_BYTES};
+use crate::features::{RunFeatures, SHORT_CHECKPOINT_BYTES};
 use crate::rng::SeededRng;
 use almadia_command::{ClusterVersion, GroupId};
 use almadia_consensus::{ApplyPace, StorageHandle};
 use almadia_disk::MemDisk;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::node::{
-    LogEnd, Node, NodeError, NodeOptions, PeerIdentity, Random, StopReason, StorageDriver, TargetSize,
+    Node, NodeError, NodeOptions, PeerIdentity, Random, StopReason, StorageDriver, TargetSize, WalExitFuture,
 };
 use almadia_member::{Limits, Member, Settings, WallClock};
 use almadia_store::PagingBudget;
@@ -60,7 +60,7 @@ pub struct Flags {
 /// The environment of a process, in addition to its [`Flags`].
 #[derive(Default)]
 pub(super) struct ProcessEnvironment {
-    pub(super) features: Features,
+    pub(super) features: RunFeatures,
     pub(super) is_replica: bool,
     pub(super) load: ProcessLoad,
     pub(super) wall_clock: Option<WallClock>,
@@ -82,7 +82,7 @@ pub struct ProcessState {
     /// The member, once it has started.
     pub member: Option<Member>,
     /// In-flight client calls.
-    pub calls: Calls,
+    pub calls: InFlightCalls,
     /// The exit status, once the process has ended.
     pub ended: Option<Result<StopReason, String>>,
     /// Maximum duration of a storage job, set by the machine.
@@ -176,7 +176,7 @@ async fn start(
     }
     let identity = opened.peer_identity().clone();
     look(signs).identity = Some(identity.clone());
-    let joining = opened.connect(Arc::new(Wire {
+    let joining = opened.connect(Arc::new(SimDialer {
         host: flags.host,
         identity: identity.clone(),
         net: net.clone(),
@@ -188,7 +188,7 @@ async fn start(
             acceptor: joining.acceptor().clone(),
         },
     );
-    let machine = Machine {
+    let machine = SimStorageDriver {
         load: surroundings.load,
         has_short_log: surroundings.features.has_stress,
         recent_bytes: flags.recent_bytes,
@@ -213,7 +213,7 @@ pub(crate) fn log_options(life: Box<dyn FnMut() -> u64 + Send>) -> Options {
 }
 
 /// Simulated storage driver. [`super::host::Host`] drives the log's I/O, and a task drives the store's.
-struct Machine {
+struct SimStorageDriver {
     load: ProcessLoad,
     has_short_log: bool,
     recent_bytes: Option<u64>,
@@ -221,7 +221,7 @@ struct Machine {
     random: Random,
 }
 
-impl StorageDriver for Machine {
+impl StorageDriver for SimStorageDriver {
     fn log_options(&mut self, life: Box<dyn FnMut() -> u64 + Send>) -> Options {
         log_options(life)
     }
@@ -264,7 +264,7 @@ impl StorageDriver for Machine {
         Ok(StorageHandle::spawn_slow(keeper, pace))
     }
 
-    fn log_end(&mut self) -> LogEnd {
+    fn log_end(&mut self) -> WalExitFuture {
         let (tell, told) = oneshot::channel();
         look(&self.signs).log_end = Some(tell);
         Box::pin(async {

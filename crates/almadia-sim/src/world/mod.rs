@@ -12,7 +12,7 @@ pub mod net;
 pub mod set;
 pub(crate) mod wall_clock;
 
-use crate::features::Features;
+use crate::features::RunFeatures;
 use crate::rng::SeededRng;
 use crate::theme::RunProfile;
 use crate::trace::Trace;
@@ -42,12 +42,12 @@ pub const STEP_MS: u64 = 10;
 const LEAP_MIN_MS: u64 = 20;
 
 /// A runtime for the network or the clients, which follows simulated time.
-struct Side {
+struct AuxiliaryRuntime {
     runtime: Runtime,
     base: Instant,
 }
 
-impl Side {
+impl AuxiliaryRuntime {
     fn new(seed: u64) -> Self {
         let runtime = seeded_runtime(seed);
         let base = runtime.block_on(async { Instant::now() });
@@ -96,9 +96,9 @@ pub struct World {
     pub hands_over_until_ms: u64,
     /// The simulated StatefulSet, if the cluster is self-managed.
     pub set: Option<StatefulSet>,
-    pub(crate) features: Features,
-    roads: Side,
-    clients: Side,
+    pub(crate) features: RunFeatures,
+    roads: AuxiliaryRuntime,
+    clients: AuxiliaryRuntime,
     now_ms: u64,
     rng: SeededRng,
     order: Vec<usize>,
@@ -110,15 +110,15 @@ impl World {
         let WorldConfig { seed, size, .. } = *beginning;
         almadia_consensus::seed_rng(crate::rng::mix(seed));
         align_task_ids();
-        let roads = Side::new(crate::rng::mix(seed ^ 1));
-        let clients = Side::new(crate::rng::mix(seed ^ 2));
+        let roads = AuxiliaryRuntime::new(crate::rng::mix(seed ^ 1));
+        let clients = AuxiliaryRuntime::new(crate::rng::mix(seed ^ 2));
         let net = Net::new(
             (roads.runtime.handle().clone(), roads.base),
             SeededRng::new(seed, "net"),
             trace.clone(),
         );
         let initial: Vec<InitialPeer> = (0..size).map(peer).collect();
-        let features = Features::of(seed);
+        let features = RunFeatures::of(seed);
         let replica = (features.has_replica && !beginning.is_set && beginning.spare > 0)
             .then(|| size + beginning.spare - 1);
         let hosts = (0..size + beginning.spare).map(|index| {

@@ -5,7 +5,7 @@
 
 mod dial;
 
-pub use dial::Wire;
+pub use dial::SimDialer;
 
 use crate::rng::SeededRng;
 use crate::trace::Trace;
@@ -24,6 +24,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 #[doc(hidden)]
 pub use self::{GrantedVote as VoteGiven, SimListener as Door};
+
+#[doc(hidden)]
+pub use self::SimDialer as Wire;
 
 /// Polling interval for a partitioned link.
 const LOOK: Duration = Duration::from_millis(20);
@@ -67,10 +70,10 @@ pub struct Net {
     handle: Handle,
     base: Instant,
     trace: Trace,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<NetworkState>>,
 }
 
-struct State {
+struct NetworkState {
     rng: SeededRng,
     network_conditions: NetworkConditions,
     doors: BTreeMap<HostIndex, SimListener>,
@@ -82,7 +85,7 @@ struct State {
     cut: BTreeSet<(HostIndex, HostIndex)>,
     /// (Dialer, listener) pairs that have completed a handshake since their last restart or connection reset.
     dialed: BTreeSet<(HostIndex, HostIndex)>,
-    pumps: Vec<Pump>,
+    pumps: Vec<ForwardingTask>,
     frames: u64,
     /// Number of connection resets.
     resets: u64,
@@ -100,14 +103,14 @@ pub struct SimListener {
     pub acceptor: PeerAcceptor,
 }
 
-impl State {
+impl NetworkState {
     fn disk(&self, host: HostIndex) -> u64 {
         self.disks.get(&host).copied().unwrap_or_default()
     }
 }
 
 /// The task that forwards one direction of a connection.
-struct Pump {
+struct ForwardingTask {
     from: HostIndex,
     to: HostIndex,
     /// Whether the direction is from dialer to listener.
@@ -149,7 +152,7 @@ struct DirectedLink {
 impl Net {
     /// Creates a network on the given runtime, whose clock started at `base`.
     pub fn new((handle, base): (Handle, Instant), rng: SeededRng, trace: Trace) -> Self {
-        let state = State {
+        let state = NetworkState {
             rng,
             network_conditions: NetworkConditions::default(),
             doors: BTreeMap::new(),
@@ -171,7 +174,7 @@ impl Net {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, NetworkState> {
         self.state
             .lock()
             .expect("nobody panics while holding the network")
@@ -444,7 +447,7 @@ impl Net {
         let mut state = self.lock();
         // Each handle keeps its task's memory alive until it is dropped.
         state.pumps.retain(|pump| !pump.handle.is_finished());
-        state.pumps.push(Pump {
+        state.pumps.push(ForwardingTask {
             from,
             to,
             is_outward,

@@ -1,6 +1,6 @@
 //! Tests round trips and corrupt files. `scripts/interop/move.sh` tests against a real etcd.
 
-use super::bbolt::{Reader, Tree, Writer};
+use super::bbolt::{BucketBuilder, PageWriter, Reader};
 use super::*;
 use almadia_command::{
     AlarmChange, AuthChange, AuthChangeKind, AuthEnable, ClusterVersion, Compact, Control, ControlKind,
@@ -108,8 +108,8 @@ fn restored(file: &[u8]) -> Result<Arc<View>, Box<dyn std::error::Error>> {
 }
 
 fn with_bucket<'a>(name: &str, entries: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) -> Vec<u8> {
-    let (mut pages, mut tree, mut root) = (Vec::new(), Tree::default(), Tree::default());
-    let mut writer = Writer::new(&mut pages);
+    let (mut pages, mut tree, mut root) = (Vec::new(), BucketBuilder::default(), BucketBuilder::default());
+    let mut writer = PageWriter::new(&mut pages);
     entries
         .into_iter()
         .for_each(|(key, value)| writer.put(&mut tree, key, value).unwrap());

@@ -1,6 +1,6 @@
 //! Writes a view as etcd's buckets, in the schema of 3.5, which later releases upgrade.
 
-use super::bbolt::{Layout, Tree, Writer};
+use super::bbolt::{BucketBuilder, FileLayout, PageWriter};
 use super::{
     ALARMS, AUTH, AUTH_ENABLED, AUTH_REVISION, FINISHED_COMPACTION, HISTORY_HASH, KEYS, LEASES, META, QUOTAS,
     ROLES, SCHEDULED_COMPACTION, USERS, encode_position,
@@ -14,14 +14,14 @@ use prost::Message;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-type Table = BTreeMap<Vec<u8>, Vec<u8>>;
+type BucketEntries = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Exports a view as an etcd snapshot. The file starts with its length, so the view is read twice, which needs no disk
 /// space.
 #[non_exhaustive]
 pub struct Export<'a> {
     view: &'a View,
-    layout: Layout,
+    layout: FileLayout,
 }
 
 impl<'a> Export<'a> {
@@ -50,8 +50,8 @@ impl<'a> Export<'a> {
     }
 }
 
-fn write_buckets(view: &View, out: &mut dyn Write) -> io::Result<Layout> {
-    let mut writer = Writer::new(out);
+fn write_buckets(view: &View, out: &mut dyn Write) -> io::Result<FileLayout> {
+    let mut writer = PageWriter::new(out);
     let mut buckets = BTreeMap::from([(KEYS, write_history(view, &mut writer)?)]);
     for (name, table) in tables(view) {
         let tree = buckets.entry(name).or_default();
@@ -59,15 +59,15 @@ fn write_buckets(view: &View, out: &mut dyn Write) -> io::Result<Layout> {
             .iter()
             .try_for_each(|(key, value)| writer.put(tree, key, value))?;
     }
-    let mut root = Tree::default();
+    let mut root = BucketBuilder::default();
     buckets
         .into_iter()
         .try_for_each(|(name, tree)| writer.put_bucket(&mut root, name, tree))?;
     writer.finish(root)
 }
 
-fn write_history(view: &View, writer: &mut Writer<'_>) -> io::Result<Tree> {
-    let (mut tree, mut last) = (Tree::default(), Revision(1));
+fn write_history(view: &View, writer: &mut PageWriter<'_>) -> io::Result<BucketBuilder> {
+    let (mut tree, mut last) = (BucketBuilder::default(), Revision(1));
     for record in view.kept_records() {
         let record = record.map_err(|_| {
             io::Error::other(
@@ -93,7 +93,7 @@ fn write_history(view: &View, writer: &mut Writer<'_>) -> io::Result<Tree> {
     Ok(tree)
 }
 
-fn tables(view: &View) -> [(&'static str, Table); 9] {
+fn tables(view: &View) -> [(&'static str, BucketEntries); 9] {
     let auth = view.auth();
     let alarms = view.alarms().raised().map(|alarm| AlarmMember {
         member_id: alarm.member.0,
@@ -135,15 +135,15 @@ fn tables(view: &View) -> [(&'static str, Table); 9] {
                 .collect(),
         ),
         // A restore fills these.
-        ("cluster", Table::new()),
-        ("members", Table::new()),
-        ("members_removed", Table::new()),
+        ("cluster", BucketEntries::new()),
+        ("members", BucketEntries::new()),
+        ("members_removed", BucketEntries::new()),
     ]
 }
 
-fn meta(view: &View) -> Table {
+fn meta(view: &View) -> BucketEntries {
     let (index, term) = view.applied();
-    let mut meta = Table::from([
+    let mut meta = BucketEntries::from([
         ("consistent_index".into(), index.0.to_be_bytes().into()),
         ("term".into(), term.0.to_be_bytes().into()),
     ]);

@@ -2,7 +2,7 @@
 //!
 //! Authorization is checked in `permit`.
 
-use super::table::{AuthTable, Content, ROOT_ROLE, ROOT_USER, Role, User};
+use super::table::{AuthState, AuthTable, ROOT_ROLE, ROOT_USER, Role, User};
 use crate::outcome::{AuthRefusal, CommandResponse, Refusal};
 use crate::view::View;
 use almadia_command::{
@@ -47,7 +47,7 @@ fn carry_out(table: &mut AuthTable, kind: &AuthChangeKind) -> Result<(), AuthRef
 }
 
 /// Applies a change that passed all checks, as the next auth revision.
-fn commit(table: &mut AuthTable, change: impl FnOnce(&mut Content)) {
+fn commit(table: &mut AuthTable, change: impl FnOnce(&mut AuthState)) {
     let content = table.content_mut();
     content.revision += 1;
     change(content);

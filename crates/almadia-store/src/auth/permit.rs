@@ -3,9 +3,9 @@
 //! The decision depends only on the state and the user. Every field that reads, writes or attaches a lease requires
 //! permission, in both branches of a transaction and at any depth, whether or not the branch executes.
 
-use super::ranges::{self, IntervalEnd, Ranges};
+use super::ranges::{self, IntervalEnd, KeyRangeSet};
 use super::table::{AuthTable, Role, User};
-use crate::bounds::Bounds;
+use crate::bounds::KeyBounds;
 use crate::outcome::{AuthRefusal, Refusal};
 use crate::txn::NESTING_MAX;
 use crate::view::View;
@@ -128,14 +128,14 @@ impl<'a> RequestUser<'a> {
         actor: &Actor,
         key: &[u8],
         range_end: &[u8],
-        permitted: fn(&Role) -> &Ranges,
+        permitted: fn(&Role) -> &KeyRangeSet,
     ) -> Result<(), AuthRefusal> {
         let auth = &self.state.auth;
         if actor.auth_revision < auth.revision() {
             return Err(AuthRefusal::OldRevision);
         }
         let user = self.user.ok_or(AuthRefusal::PermissionDenied)?;
-        if user.is_root() || ranges::cover(granted(auth, user, permitted), Bounds::new(key, range_end)) {
+        if user.is_root() || ranges::cover(granted(auth, user, permitted), KeyBounds::new(key, range_end)) {
             Ok(())
         } else {
             Err(AuthRefusal::PermissionDenied)
@@ -147,7 +147,7 @@ impl<'a> RequestUser<'a> {
         &self,
         actor: &Actor,
         lease: LeaseId,
-        permitted: fn(&Role) -> &Ranges,
+        permitted: fn(&Role) -> &KeyRangeSet,
     ) -> Result<(), AuthRefusal> {
         if self.user.is_some_and(User::is_root) {
             return Ok(());
@@ -235,7 +235,7 @@ impl<'a> RequestUser<'a> {
 fn granted<'a>(
     auth: &'a AuthTable,
     user: &'a User,
-    permitted: fn(&Role) -> &Ranges,
-) -> impl Iterator<Item = &'a Ranges> + Clone {
+    permitted: fn(&Role) -> &KeyRangeSet,
+) -> impl Iterator<Item = &'a KeyRangeSet> + Clone {
     user.roles().filter_map(|role| auth.role(role)).map(permitted)
 }

@@ -3,7 +3,7 @@
 //! As in etcd, each range is a half-open interval, and a single key is the interval up to its successor (the key and
 //! one zero byte). Adjacent ranges merge, and several together can cover a request that none of them covers alone.
 
-use crate::bounds::{Bounds, End};
+use crate::bounds::{KeyBounds, UpperBound};
 use bytes::Bytes;
 
 /// The upper bound of an interval, either exclusive or unbounded.
@@ -14,16 +14,16 @@ pub(super) enum IntervalEnd {
 }
 
 impl IntervalEnd {
-    fn of(bounds: Bounds<'_>) -> Self {
+    fn of(bounds: KeyBounds<'_>) -> Self {
         match bounds.end {
-            End::Only => {
+            UpperBound::Only => {
                 let mut successor = Vec::with_capacity(bounds.start.len() + 1);
                 successor.extend_from_slice(bounds.start);
                 successor.push(0);
                 Self::Before(successor.into())
             }
-            End::Before(end) => Self::Before(Bytes::copy_from_slice(end)),
-            End::Open => Self::Open,
+            UpperBound::Before(end) => Self::Before(Bytes::copy_from_slice(end)),
+            UpperBound::Open => Self::Open,
         }
     }
 
@@ -38,15 +38,15 @@ impl IntervalEnd {
 
 /// A set of keys, stored as sorted, non-adjacent, non-empty intervals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Ranges {
+pub(super) struct KeyRangeSet {
     intervals: Vec<(Bytes, IntervalEnd)>,
 }
 
-impl Ranges {
+impl KeyRangeSet {
     /// The union of these pairs of key and range end. Pairs that contain no key are skipped.
     pub(super) fn of<'a>(pairs: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> Self {
         let mut given: Vec<(Bytes, IntervalEnd)> = pairs
-            .map(|(key, range_end)| (key.clone(), IntervalEnd::of(Bounds::new(key, range_end))))
+            .map(|(key, range_end)| (key.clone(), IntervalEnd::of(KeyBounds::new(key, range_end))))
             .filter(|(start, until)| until.is_after(start))
             .collect();
         given.sort();
@@ -75,7 +75,7 @@ impl Ranges {
 
 /// The farthest end among the intervals that contain `key`, if any does.
 pub(super) fn farthest_end<'a>(
-    sets: impl Iterator<Item = &'a Ranges>,
+    sets: impl Iterator<Item = &'a KeyRangeSet>,
     key: &[u8],
 ) -> Option<&'a IntervalEnd> {
     sets.filter_map(|set| set.until(key)).max()
@@ -83,19 +83,19 @@ pub(super) fn farthest_end<'a>(
 
 /// Whether each key of `wanted` is in at least one of `sets`. An inverted `wanted` contains no key, but its first key must still be
 /// covered. As in etcd.
-pub(super) fn cover<'a>(sets: impl Iterator<Item = &'a Ranges> + Clone, wanted: Bounds<'_>) -> bool {
+pub(super) fn cover<'a>(sets: impl Iterator<Item = &'a KeyRangeSet> + Clone, wanted: KeyBounds<'_>) -> bool {
     let farthest = |key: &[u8]| farthest_end(sets.clone(), key);
     let Some(mut reached) = farthest(wanted.start) else {
         return false;
     };
-    if wanted.end == End::Only {
+    if wanted.end == UpperBound::Only {
         return true;
     }
     // Each step reaches farther than the one before, so there are at most as many steps as intervals.
     loop {
         let here = match (reached, wanted.end) {
             (IntervalEnd::Open, _) => return true,
-            (IntervalEnd::Before(here), End::Before(end)) if here.as_ref() >= end => return true,
+            (IntervalEnd::Before(here), UpperBound::Before(end)) if here.as_ref() >= end => return true,
             (IntervalEnd::Before(here), _) => here,
         };
         let Some(next) = farthest(here) else {
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn ranges(pairs: &[(&'static str, &'static str)]) -> Ranges {
+    fn ranges(pairs: &[(&'static str, &'static str)]) -> KeyRangeSet {
         let pairs: Vec<(Bytes, Bytes)> = pairs
             .iter()
             .map(|(key, end)| {
@@ -120,11 +120,11 @@ mod tests {
                 )
             })
             .collect();
-        Ranges::of(pairs.iter().map(|(key, end)| (key, end)))
+        KeyRangeSet::of(pairs.iter().map(|(key, end)| (key, end)))
     }
 
-    fn check(sets: &[Ranges], key: &str, range_end: &str, expected: bool) {
-        let found = cover(sets.iter(), Bounds::new(key.as_bytes(), range_end.as_bytes()));
+    fn check(sets: &[KeyRangeSet], key: &str, range_end: &str, expected: bool) {
+        let found = cover(sets.iter(), KeyBounds::new(key.as_bytes(), range_end.as_bytes()));
         assert_eq!(found, expected, "[{key:?}, {range_end:?}) in {sets:?}");
     }
 
@@ -153,7 +153,7 @@ mod tests {
         check(&set, "b", "b", true);
         check(&set, "c", "b", false);
         check(&set, "z", "a", false);
-        assert_eq!(ranges(&[("c", "a"), ("c", "c")]), Ranges::default());
+        assert_eq!(ranges(&[("c", "a"), ("c", "c")]), KeyRangeSet::default());
     }
 
     fn key() -> impl Strategy<Value = Bytes> {
@@ -174,10 +174,10 @@ mod tests {
                     (0..len).map(|at| (number / 4usize.pow(at as u32) % 4) as u8).collect()
                 }))
                 .collect();
-            let granted = |key: &[u8]| pairs.iter().any(|(from, to)| Bounds::new(from, to).contains(key));
+            let granted = |key: &[u8]| pairs.iter().any(|(from, to)| KeyBounds::new(from, to).contains(key));
             let (first, second) = pairs.split_at(split.min(pairs.len()));
-            let sets = [first, second].map(|half| Ranges::of(half.iter().map(|(from, to)| (from, to))));
-            let wanted = Bounds::new(&start, &end);
+            let sets = [first, second].map(|half| KeyRangeSet::of(half.iter().map(|(from, to)| (from, to))));
+            let wanted = KeyBounds::new(&start, &end);
             // Keys longer than any boundary stand for all keys between two boundaries.
             let expected = granted(&start) && world.iter().filter(|key| wanted.contains(key)).all(|key| granted(key));
             prop_assert_eq!(cover(sets.iter(), wanted), expected);

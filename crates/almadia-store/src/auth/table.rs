@@ -1,7 +1,7 @@
 //! Holds users, roles and permissions, and encodes them for a manifest.
 
-use super::ranges::Ranges;
-use crate::table::{Table, TableError};
+use super::ranges::KeyRangeSet;
+use crate::table::{MetadataTable, TableError};
 use almadia_command::{ImportedAuth, Permission};
 use bytes::Bytes;
 use prost::Message;
@@ -28,12 +28,12 @@ const READ_WRITE: i32 = 2;
 /// Users, roles and permissions. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthTable {
-    content: Arc<Content>,
+    content: Arc<AuthState>,
 }
 
 /// The table's data, shared with views and copied on write.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Content {
+pub(super) struct AuthState {
     pub(super) enabled: bool,
     /// Incremented by every change except enabling auth, as in etcd.
     pub(super) revision: u64,
@@ -55,10 +55,10 @@ pub struct User {
 }
 
 /// Implemented manually to keep the token secret out of logs.
-impl fmt::Debug for Content {
+impl fmt::Debug for AuthState {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
-            .debug_struct("Content")
+            .debug_struct("AuthState")
             .field("enabled", &self.enabled)
             .field("revision", &self.revision)
             .field("tokens_since", &self.tokens_since)
@@ -86,14 +86,14 @@ pub struct Role {
     /// Sorted by key, then by grant order, as etcd lists them.
     permissions: Vec<Permission>,
     /// The readable key ranges, derived from `permissions`.
-    readable: Ranges,
+    readable: KeyRangeSet,
     /// The writable key ranges, derived from `permissions`.
-    writable: Ranges,
+    writable: KeyRangeSet,
 }
 
 impl Default for AuthTable {
     fn default() -> Self {
-        let content = Content {
+        let content = AuthState {
             enabled: false,
             revision: 1,
             tokens_since: 0,
@@ -123,7 +123,7 @@ impl AuthTable {
             .roles
             .iter()
             .map(|role| (role.name.clone(), Role::with(role.permissions.clone())));
-        let content = Content {
+        let content = AuthState {
             enabled: auth.enabled,
             revision: auth.revision.clamp(1, u64::MAX / 2),
             tokens_since: if auth.enabled { NEVER } else { 0 },
@@ -191,7 +191,7 @@ impl AuthTable {
         since.is_some_and(|since| issued_at >= since)
     }
 
-    pub(super) fn content_mut(&mut self) -> &mut Content {
+    pub(super) fn content_mut(&mut self) -> &mut AuthState {
         Arc::make_mut(&mut self.content)
     }
 }
@@ -239,11 +239,11 @@ impl Role {
         &self.permissions
     }
 
-    pub(super) fn readable(&self) -> &Ranges {
+    pub(super) fn readable(&self) -> &KeyRangeSet {
         &self.readable
     }
 
-    pub(super) fn writable(&self) -> &Ranges {
+    pub(super) fn writable(&self) -> &KeyRangeSet {
         &self.writable
     }
 
@@ -275,7 +275,7 @@ impl Role {
         let of = |kind: i32| {
             let permissions = self.permissions.iter();
             let meant = permissions.filter(move |permission| [kind, READ_WRITE].contains(&permission.kind));
-            Ranges::of(meant.map(|permission| (&permission.key, &permission.range_end)))
+            KeyRangeSet::of(meant.map(|permission| (&permission.key, &permission.range_end)))
         };
         (self.readable, self.writable) = (of(READ), of(WRITE));
     }
@@ -323,7 +323,7 @@ struct WireRole {
     permissions: Vec<Permission>,
 }
 
-impl Table for AuthTable {
+impl MetadataTable for AuthTable {
     const SECTION: &'static str = "auth";
 
     fn encode(&self) -> Bytes {
@@ -381,7 +381,7 @@ impl Table for AuthTable {
             .roles
             .into_iter()
             .map(|role| (role.name, Role::with(role.permissions)));
-        let content = Content {
+        let content = AuthState {
             enabled: wire.enabled,
             revision: wire.revision,
             tokens_since: wire.tokens_since,
@@ -468,8 +468,8 @@ mod tests {
         grant(&mut role, READ, "b");
         assert_eq!(role.permissions().len(), 2);
         assert!(role.revoke(b"a", b"c") && !role.revoke(b"a", b"c"));
-        assert_eq!(role.writable(), &Ranges::default());
-        assert_ne!(role.readable(), &Ranges::default());
+        assert_eq!(role.writable(), &KeyRangeSet::default());
+        assert_ne!(role.readable(), &KeyRangeSet::default());
     }
 
     proptest! {

@@ -13,8 +13,8 @@
 use super::archive_records::ArchiveRecords;
 use super::disk_store::DiskStore;
 use super::error::{Damage, StorageError};
-use super::fields::{Fields, put_u32};
-use super::inspect::{self, Inspection, Summary};
+use super::fields::{FieldReader, put_u32};
+use super::inspect::{self, BackupInspector, Summary};
 use super::manifest::{self, FORMAT_VERSION, MANIFEST_BYTES_MAX, Manifest};
 use super::snapshot_sink::SnapshotSink;
 use super::snapshot_source::SnapshotSource;
@@ -122,7 +122,7 @@ impl<R: Read> Archive<R> {
         let mut prelude = [0; PRELUDE_BYTES];
         from.read_exact(&mut prelude)
             .map_err(|error| damaged(format!("failed to read the {PRELUDE_BYTES}-byte header: {error}")))?;
-        let mut fields = Fields(&prelude);
+        let mut fields = FieldReader(&prelude);
         if fields.take(MAGIC.len()) != Some(MAGIC) {
             return Err(damaged("not an Almadia backup"));
         }
@@ -187,7 +187,7 @@ impl<R: Read> Archive<R> {
     /// # Errors
     /// Fails if the backup is corrupt.
     pub fn inspect(mut self, hash_revision: Option<Revision>) -> Result<Summary, StorageError> {
-        let mut inspection = Inspection::new(&self.manifest, hash_revision)?;
+        let mut inspection = BackupInspector::new(&self.manifest, hash_revision)?;
         for segment in &self.manifest.segments {
             let mut bytes = Vec::new();
             let read = self.rest.by_ref().take(segment.bytes).read_to_end(&mut bytes);

@@ -3,7 +3,7 @@
 use super::archive::{check_end, damaged};
 use super::block::{BLOCK_HEADER_BYTES, StoredRecord, read_block};
 use super::error::{Damage, StorageError};
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::segment::{self, HEADER_BYTES, SegmentInfo};
 use super::segment_reader::differs;
 use crate::record::{Position, Record};
@@ -99,10 +99,10 @@ impl<R: Read> ArchiveRecords<R> {
 
     fn read_records(&mut self, mut reading: SegmentCursor) -> Result<SegmentCursor, StorageError> {
         reading.read(&mut self.from, BLOCK_HEADER_BYTES as u64, &mut self.stored)?;
-        let len = Fields(&self.stored).u32().unwrap_or(0);
+        let len = FieldReader(&self.stored).u32().unwrap_or(0);
         reading.read(&mut self.from, len.into(), &mut self.stored)?;
         read_block(&self.stored, &mut self.raw).map_err(|why| reading.damaged(why))?;
-        let mut fields = Fields(&self.raw);
+        let mut fields = FieldReader(&self.raw);
         while !fields.is_done() {
             let stored = StoredRecord::take(&mut fields);
             let stored = stored.ok_or_else(|| reading.damaged("block contains a truncated record"))?;

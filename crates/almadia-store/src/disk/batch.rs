@@ -11,14 +11,14 @@ use super::segment_writer::SegmentWriter;
 
 /// Segments being written that no manifest references yet. The batch must be finished or abandoned. After a crash, the
 /// next open removes its files.
-pub(super) struct Batch {
+pub(super) struct SegmentBatch {
     writer: Option<SegmentWriter>,
     done: Vec<Arc<OpenSegment>>,
     options: Options,
     clean_to: i64,
 }
 
-impl Batch {
+impl SegmentBatch {
     /// Creates an empty batch. See [`SegmentInfo::clean_to`] for `clean_to`.
     pub(super) fn new(options: &Options, clean_to: i64) -> Self {
         Self {

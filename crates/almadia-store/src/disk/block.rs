@@ -7,7 +7,7 @@ use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_command::{LeaseId, Revision};
 use lz4_flex::block::{CompressTable, compress_into_with_table, decompress_into, get_maximum_output_size};
 
-use super::fields::{Fields, put_u32, put_varint};
+use super::fields::{FieldReader, put_u32, put_varint};
 use crate::record::{Record, RecordError, RecordParts};
 
 /// Maximum compression ratio of LZ4. A block that claims a higher one is corrupt.
@@ -58,7 +58,7 @@ impl<'a> StoredRecord<'a> {
     }
 
     /// Decodes the next record from a raw block.
-    pub(super) fn take(fields: &mut Fields<'a>) -> Option<Self> {
+    pub(super) fn take(fields: &mut FieldReader<'a>) -> Option<Self> {
         let flags = fields
             .u8()
             .filter(|flags| flags & !(FLAG_TOMBSTONE | FLAG_PROVENANCE) == 0)?;
@@ -176,7 +176,7 @@ fn length(len: usize) -> u32 {
 
 /// Decodes exactly one block into `raw`, or returns why it is invalid.
 pub(super) fn read_block(block: &[u8], raw: &mut Vec<u8>) -> Result<(), &'static str> {
-    let mut fields = Fields(block);
+    let mut fields = FieldReader(block);
     let header = (fields.u32(), fields.u32(), fields.u32());
     let (Some(stored_len), Some(raw_len), Some(checksum)) = header else {
         return Err("block is shorter than its header");
@@ -266,7 +266,7 @@ mod tests {
                 block[8..12].copy_from_slice(&checksum.to_le_bytes());
                 let _ = read_block(&block, &mut raw);
             }
-            let mut fields = Fields(&block);
+            let mut fields = FieldReader(&block);
             while StoredRecord::take(&mut fields).is_some() {}
         }
 
@@ -277,7 +277,7 @@ mod tests {
                 StoredRecord { main, sub, create, version: 1, lease, is_tombstone, encoded: &encoded, provenance_len };
             let mut bytes = Vec::new();
             record.put(&mut bytes);
-            let mut fields = Fields(&bytes);
+            let mut fields = FieldReader(&bytes);
             prop_assert_eq!(StoredRecord::take(&mut fields), Some(record));
             prop_assert!(fields.is_done());
         }

@@ -4,11 +4,11 @@ use almadia_command::planted::{Bug, planted};
 use almadia_command::{LogIndex, Revision, Term};
 use std::sync::Arc;
 
-use super::batch::{Batch, infos, remove_all};
+use super::batch::{SegmentBatch, infos, remove_all};
 use super::block::StoredRecord;
 use super::disk_store::DiskStore;
 use super::error::StorageError;
-use super::lookup::{OpenSegment, Segments};
+use super::lookup::{OpenSegment, SegmentSet};
 use super::manifest::Manifest;
 use super::names::SEGMENT_DIR;
 use super::reserve;
@@ -19,7 +19,7 @@ use crate::record::Record;
 
 /// The result of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CheckpointDone {
+pub struct CheckpointResult {
     /// The last log entry included in the newest manifest.
     pub applied: (LogIndex, Term),
     /// The last log entry included in both retained manifests. The log may be purged up to this entry.
@@ -29,7 +29,7 @@ pub struct CheckpointDone {
 }
 
 /// Segments to remove from the manifest, and those that replace them.
-pub(super) struct Replacement {
+pub(super) struct SegmentReplacement {
     pub(super) old: Vec<SegmentInfo>,
     pub(super) new: Vec<Arc<OpenSegment>>,
 }
@@ -41,14 +41,14 @@ impl DiskStore {
     ///
     /// # Errors
     /// Fails on a disk error. The previous checkpoint remains valid, and the call may be retried.
-    pub fn checkpoint(&mut self, view: &View) -> Result<CheckpointDone, StorageError> {
+    pub fn checkpoint(&mut self, view: &View) -> Result<CheckpointResult, StorageError> {
         let is_new = view.applied().0 > self.current.applied.0;
         let bytes_written = if is_new {
             self.checkpoint_replacing(view, None)?
         } else {
             0
         };
-        Ok(CheckpointDone {
+        Ok(CheckpointResult {
             applied: self.current.applied,
             purgeable: self.purgeable(),
             bytes_written,
@@ -60,7 +60,7 @@ impl DiskStore {
     pub(super) fn checkpoint_replacing(
         &mut self,
         view: &View,
-        replacement: Option<Replacement>,
+        replacement: Option<SegmentReplacement>,
     ) -> Result<u64, StorageError> {
         assert!(
             view.applied().0 >= self.current.applied.0,
@@ -134,7 +134,7 @@ impl DiskStore {
         open.retain(|segment| is_named(&segment.info));
         open.sort_by_key(|segment| segment.info.first);
         assert_eq!(open.len(), named.len(), "every segment of the manifest is open");
-        pager.newest.store(Arc::new(Segments { revision, open }));
+        pager.newest.store(Arc::new(SegmentSet { revision, open }));
     }
 
     fn sync_segments(&self, new: &[SegmentInfo]) -> Result<(), StorageError> {
@@ -165,7 +165,7 @@ impl DiskStore {
             compaction::assert_evicted_on_disk(view, Revision(from));
         }
         // Above `from` nothing is dead at `from`; at a higher compacted revision some tombstones may be.
-        let mut batch = Batch::new(&self.options, from.min(view.compacted().0));
+        let mut batch = SegmentBatch::new(&self.options, from.min(view.compacted().0));
         let is_needed = |record: &&Record| {
             record.mod_revision() >= view.compacted() || record.is_tombstone() || view.is_live(record)
         };

@@ -7,9 +7,9 @@ use almadia_command::{LogIndex, Term};
 use almadia_disk::Disk;
 
 use super::error::Damage;
-use super::garbage::Garbage;
+use super::garbage::GarbageStats;
 use super::manifest::Manifest;
-use super::rewrite::Rewrite;
+use super::rewrite::SegmentRewrite;
 use crate::paging::Pager;
 
 /// Disk store options. The defaults are suitable for production.
@@ -72,8 +72,8 @@ pub struct DiskStore {
     pub(super) next_generation: u64,
     /// Files that are no longer needed but could not be removed yet, or must stay until the next manifest.
     pub(super) leftovers: Vec<String>,
-    pub(super) garbage: Garbage,
-    pub(super) rewrite: Option<Rewrite>,
+    pub(super) garbage: GarbageStats,
+    pub(super) rewrite: Option<SegmentRewrite>,
     /// Generations of the segments for which key file creation has already been attempted.
     pub(super) key_files: BTreeSet<u64>,
     /// The generation that was scrubbed last.

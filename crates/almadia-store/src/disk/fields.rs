@@ -5,9 +5,9 @@
 
 /// A cursor over unread bytes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Fields<'a>(pub(super) &'a [u8]);
+pub(super) struct FieldReader<'a>(pub(super) &'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> FieldReader<'a> {
     pub(super) fn take(&mut self, len: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
@@ -98,16 +98,16 @@ mod tests {
             let mut bytes = Vec::new();
             put_varint(&mut bytes, number);
             bytes.extend_from_slice(&tail);
-            let mut fields = Fields(&bytes);
+            let mut fields = FieldReader(&bytes);
             prop_assert_eq!(fields.varint(), Some(number));
             prop_assert_eq!(fields.0, &tail[..]);
         }
 
         #[test]
         fn decode_does_not_panic_on_arbitrary_bytes(bytes: Vec<u8>) {
-            let mut fields = Fields(&bytes);
+            let mut fields = FieldReader(&bytes);
             while fields.varint().is_some() {}
-            let mut fields = Fields(&bytes);
+            let mut fields = FieldReader(&bytes);
             while fields.u64().is_some() || fields.u32().is_some() || fields.u8().is_some() {}
         }
     }

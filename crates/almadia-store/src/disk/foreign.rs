@@ -1,7 +1,7 @@
 //! Writes the contents of another database as the first checkpoint of a directory.
 
 use super::archive::RestoreOverrides;
-use super::batch::{Batch, infos};
+use super::batch::{SegmentBatch, infos};
 use super::disk_store::{DiskStore, Options};
 use super::error::{Damage, StorageError};
 use super::manifest::Manifest;
@@ -63,7 +63,7 @@ impl ForeignState {
         records: impl Iterator<Item = Result<Record, impl Display>>,
     ) -> Result<Store, StorageError> {
         let mut disk_store = DiskStore::open_empty(disk, options, Some(paging))?;
-        let mut batch = Batch::new(&options, 0);
+        let mut batch = SegmentBatch::new(&options, 0);
         let hash = self.for_each_record(records, |record| {
             Ok(batch.push(disk.as_ref(), &mut disk_store.next_generation, &record.into())?)
         })?;

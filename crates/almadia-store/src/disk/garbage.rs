@@ -15,7 +15,7 @@ use super::disk_store::{DiskStore, Options};
 use super::error::StorageError;
 use super::segment::SegmentInfo;
 use crate::View;
-use crate::bounds::{Bounds, End};
+use crate::bounds::{KeyBounds, UpperBound};
 
 /// A segment is rewritten when more than 1/N of its bytes are dead. N ranges from the first value, while space is
 /// plentiful, to the second on a full volume. See [`tolerated_share`].
@@ -51,7 +51,7 @@ const FREE_SPACE_SHARE: u64 = 4;
 
 /// Per-segment garbage statistics.
 #[derive(Debug, Default)]
-pub(super) struct Garbage {
+pub(super) struct GarbageStats {
     /// Live bytes (before compression) by generation, for segments that have been counted.
     live: BTreeMap<u64, u64>,
     /// The compacted revision at which `live` was counted.
@@ -60,12 +60,12 @@ pub(super) struct Garbage {
     dead_then: u64,
     /// Bytes that the store had dropped when the last walk ended.
     dropped_then: u64,
-    walk: Option<Walk>,
+    walk: Option<LivenessScan>,
 }
 
 /// An in-progress index scan that counts live bytes per segment.
 #[derive(Debug)]
-struct Walk {
+struct LivenessScan {
     /// The key at which the walk resumes.
     cursor: Vec<u8>,
     /// The compacted revision at the start of the walk. Later segments are not counted.
@@ -73,7 +73,7 @@ struct Walk {
     live: BTreeMap<u64, u64>,
 }
 
-impl Garbage {
+impl GarbageStats {
     /// Estimates the on-disk size of a segment's live records.
     pub(super) fn live_share(&self, segment: &SegmentInfo) -> u64 {
         let raw = segment.counts.raw_bytes.max(1);
@@ -269,7 +269,7 @@ impl DiskStore {
         if is_due {
             // Segments of later checkpoints would be counted only in part.
             let began_at = view.compacted().0.min(self.current.revision);
-            self.garbage.walk = Some(Walk {
+            self.garbage.walk = Some(LivenessScan {
                 cursor: vec![0],
                 began_at,
                 live: BTreeMap::new(),
@@ -319,9 +319,9 @@ impl DiskStore {
         };
         let segments = &self.current.segments;
         let compacted = view.compacted();
-        let bounds = Bounds {
+        let bounds = KeyBounds {
             start: &walk.cursor,
-            end: End::Open,
+            end: UpperBound::Open,
         };
         let mut last = None;
         let mut seen = 0;
@@ -349,7 +349,7 @@ impl DiskStore {
         }
     }
 
-    fn end_walk(&mut self, walk: Walk, view: &View) {
+    fn end_walk(&mut self, walk: LivenessScan, view: &View) {
         let segments = &self.current.segments;
         // A segment that reaches beyond holds live records that the walk did not count.
         let judged = segments.iter().filter(|segment| segment.last <= walk.began_at);
@@ -449,12 +449,12 @@ fn best_run(
 
 #[cfg(test)]
 mod tests {
-    use super::super::segment::Counts;
+    use super::super::segment::SegmentStats;
     use super::*;
 
     fn segment(at: usize, bytes: u64) -> SegmentInfo {
         let (first, generation) = (at as i64 * 10 + 2, at as u64 + 1);
-        let counts = Counts {
+        let counts = SegmentStats {
             records: 10,
             raw_bytes: bytes,
             tombstones: 2,
@@ -518,9 +518,9 @@ mod tests {
         dirty
             .iter_mut()
             .for_each(|segment| segment.counts.tombstone_bytes = 0);
-        let garbage = Garbage {
+        let garbage = GarbageStats {
             live: BTreeMap::from([(1, 300), (2, 100), (3, 100), (4, 50)]),
-            ..Garbage::default()
+            ..GarbageStats::default()
         };
         let rewritten = |room_bytes| {
             garbage
@@ -566,10 +566,10 @@ mod tests {
     #[test]
     fn tombstones_are_kept_until_older_segments_are_clean() {
         let mut segments = segments(&[100, 100]);
-        let mut garbage = Garbage {
+        let mut garbage = GarbageStats {
             live: BTreeMap::from([(1, 60), (2, 30)]),
             counted_at: 30,
-            ..Garbage::default()
+            ..GarbageStats::default()
         };
         assert_eq!(
             garbage.worst(&segments, &options(), u64::MAX),

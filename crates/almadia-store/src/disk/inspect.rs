@@ -43,7 +43,7 @@ pub struct Summary {
 }
 
 /// Accumulates statistics over a backup's records in revision order.
-pub(super) struct Inspection {
+pub(super) struct BackupInspector {
     /// Revisions and metadata tables, without records.
     tables: View,
     /// The create revision and the version of each live key.
@@ -53,7 +53,7 @@ pub(super) struct Inspection {
     later: HistoryHash,
 }
 
-impl Inspection {
+impl BackupInspector {
     /// Starts an inspection. [`Summary::hash`] is computed at `hash_revision`, by default the latest revision.
     pub(super) fn new(manifest: &Manifest, hash_revision: Option<Revision>) -> Result<Self, StorageError> {
         let tables = tables(manifest)?;
@@ -122,7 +122,7 @@ impl ForeignState {
         hash_revision: Option<Revision>,
         records: impl Iterator<Item = Result<Record, impl Display>>,
     ) -> Result<Summary, StorageError> {
-        let mut inspection = Inspection::new(&self.manifest(), hash_revision)?;
+        let mut inspection = BackupInspector::new(&self.manifest(), hash_revision)?;
         let hash = self.for_each_record(records, |record| inspection.add(record))?;
         inspection.tables = View {
             revision: self.revision,

@@ -18,7 +18,7 @@ use almadia_disk::{Disk, DiskError};
 use super::block::{BlockEncoder, StoredRecord, read_block};
 use super::disk_store::DiskStore;
 use super::error::{Damage, StorageError};
-use super::fields::{Fields, put_u32, put_varint};
+use super::fields::{FieldReader, put_u32, put_varint};
 use super::lookup::{BlockLocation, OpenSegment};
 use super::names;
 use super::segment::{self, HEADER_BYTES, SegmentInfo};
@@ -194,8 +194,8 @@ fn read_raw(disk: &dyn Disk, name: &str) -> Result<Vec<u8>, DiskError> {
 }
 
 /// Returns the block positions and record bytes, or `None` if they are incomplete or belong to another segment.
-fn check<'a>(raw: &'a [u8], info: &SegmentInfo) -> Option<(Box<[BlockLocation]>, Fields<'a>)> {
-    let mut fields = Fields(raw.strip_prefix(&header(info)[..])?);
+fn check<'a>(raw: &'a [u8], info: &SegmentInfo) -> Option<(Box<[BlockLocation]>, FieldReader<'a>)> {
+    let mut fields = FieldReader(raw.strip_prefix(&header(info)[..])?);
     let count = fields.varint().filter(|count| *count > 0)?;
     let take_block = |_| {
         Some(BlockLocation {
@@ -212,7 +212,7 @@ fn check<'a>(raw: &'a [u8], info: &SegmentInfo) -> Option<(Box<[BlockLocation]>,
 }
 
 /// The fields of the next record, and its length in the segment.
-fn take_record<'a>(fields: &mut Fields<'a>) -> Option<(RecordParts<'a>, u32)> {
+fn take_record<'a>(fields: &mut FieldReader<'a>) -> Option<(RecordParts<'a>, u32)> {
     let stored = StoredRecord::take(fields).filter(|stored| !stored.encoded.is_empty())?;
     let parts = RecordParts {
         main: Revision(stored.main),

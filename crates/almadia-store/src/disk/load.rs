@@ -9,13 +9,13 @@ use almadia_disk::Disk;
 
 use super::error::{Damage, StorageError};
 use super::key_file;
-use super::lookup::{OpenSegment, Segments};
+use super::lookup::{OpenSegment, SegmentSet};
 use super::manifest::Manifest;
 use super::names;
 use super::segment_reader::SegmentReader;
 use crate::paging::{Pager, PagingBudget};
 use crate::record::{Record, RecordError};
-use crate::restore::{Restorer, Run};
+use crate::restore::{RecordBatch, Restorer};
 use crate::{RestoreError, RestoredState, Store};
 
 /// Records are sorted and inserted in batches, two of which are in memory at a time. A batch is 1/N of the total file
@@ -49,8 +49,9 @@ pub(super) fn load(
         let raw_bytes = manifest.segments.iter().map(|segment| segment.counts.raw_bytes);
         restorer.page(pager.clone(), raw_bytes.fold(0, u64::saturating_add));
     }
-    let read =
-        |take: &mut dyn FnMut(Run) -> Result<(), StorageError>| read_runs(disk, manifest, paging, take);
+    let read = |take: &mut dyn FnMut(RecordBatch) -> Result<(), StorageError>| {
+        read_runs(disk, manifest, paging, take)
+    };
     let mut insert = |run| restorer.add(run).map_err(damaged);
     let open = if threads > 1 {
         // Neither is the caller's thread: the allocator returns freed memory to the thread that allocated it, unless that has ended.
@@ -67,7 +68,7 @@ pub(super) fn load(
         read(&mut insert)
     }?;
     if let Some(pager) = pager {
-        pager.newest.store(Arc::new(Segments { revision, open }));
+        pager.newest.store(Arc::new(SegmentSet { revision, open }));
     }
     Ok(Store::with_state(restorer.finish()))
 }
@@ -77,7 +78,7 @@ fn read_runs(
     disk: &dyn Disk,
     manifest: &Manifest,
     paging: Option<&Arc<PagingBudget>>,
-    take: &mut dyn FnMut(Run) -> Result<(), StorageError>,
+    take: &mut dyn FnMut(RecordBatch) -> Result<(), StorageError>,
 ) -> Result<Vec<Arc<OpenSegment>>, StorageError> {
     let file_bytes = (manifest.segments.iter()).fold(0, |sum, segment| segment.bytes.saturating_add(sum));
     let run_bytes = (file_bytes / RUN_SHARE).clamp(RUN_BYTES_MIN, RUN_BYTES_MAX);
@@ -92,7 +93,7 @@ fn read_runs(
             return Ok(());
         }
         bytes = 0;
-        take(Run::new(std::mem::take(&mut records)))
+        take(RecordBatch::new(std::mem::take(&mut records)))
     };
     let cold = paging.map_or(0, |paging| key_file::cold(&manifest.segments, paging).len());
     for (at, info) in manifest.segments.iter().enumerate() {
@@ -107,6 +108,6 @@ fn read_runs(
         while reader.read_next(|stored| add(Record::try_from(stored).map_err(damaged)?))? {}
         open.extend(paging.map(|_| reader.into_open()));
     }
-    take(Run::new(records))?;
+    take(RecordBatch::new(records))?;
     Ok(open)
 }

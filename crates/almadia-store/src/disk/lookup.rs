@@ -4,7 +4,7 @@
 //! therefore costs one read, and rewriting a segment does not affect the index.
 
 use super::block::{StoredRecord, read_block};
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::segment::SegmentInfo;
 use crate::outcome::Refusal;
 use crate::paging::Pager;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// The segments of one manifest. They contain every record up to `revision` that is still readable.
 #[derive(Debug, Default)]
-pub(crate) struct Segments {
+pub(crate) struct SegmentSet {
     pub(crate) revision: Revision,
     pub(super) open: Vec<Arc<OpenSegment>>,
 }
@@ -43,8 +43,8 @@ pub(super) struct BlockLocation {
 type BlockId = (usize, usize);
 
 /// A record reader that caches the last block and reports unreadable blocks to the pager.
-pub(crate) struct Cursor<'a> {
-    segments: &'a Segments,
+pub(crate) struct RecordCursor<'a> {
+    segments: &'a SegmentSet,
     pager: &'a Pager,
     block: Option<(BlockId, Result<(), Refusal>)>,
     stored: Vec<u8>,
@@ -54,7 +54,7 @@ pub(crate) struct Cursor<'a> {
     passed: Position,
 }
 
-impl Segments {
+impl SegmentSet {
     /// Starts prefetching the block that contains `position`. Returns false if the disk cannot prefetch.
     pub(crate) fn prefetch(&self, position: Position) -> bool {
         self.block_of(position).is_some_and(|(segment, block)| {
@@ -93,8 +93,8 @@ impl Segments {
     }
 }
 
-impl<'a> Cursor<'a> {
-    pub(crate) fn new(segments: &'a Segments, pager: &'a Pager) -> Self {
+impl<'a> RecordCursor<'a> {
+    pub(crate) fn new(segments: &'a SegmentSet, pager: &'a Pager) -> Self {
         Self {
             segments,
             pager,
@@ -145,7 +145,7 @@ impl<'a> Cursor<'a> {
             self.next = 0;
         }
         self.passed = position;
-        let mut fields = Fields(&self.raw[self.next..]);
+        let mut fields = FieldReader(&self.raw[self.next..]);
         while !fields.is_done() {
             let stored =
                 StoredRecord::take(&mut fields).ok_or_else(|| self.damaged(id, "truncated record"))?;
@@ -179,7 +179,7 @@ impl<'a> Cursor<'a> {
         }
         read_block(&self.stored, &mut self.raw)?;
         // A misdirected write leaves a block with a valid checksum.
-        match StoredRecord::take(&mut Fields(&self.raw)) {
+        match StoredRecord::take(&mut FieldReader(&self.raw)) {
             Some(first) if first.place() == (place.main, place.sub) => Ok(()),
             _ => Err("block does not match the segment index".to_owned()),
         }

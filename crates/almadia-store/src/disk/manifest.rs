@@ -19,10 +19,10 @@ use almadia_disk::Disk;
 use bytes::Bytes;
 
 use super::error::{Damage, StorageError};
-use super::fields::{Fields, put_i64, put_u16, put_u32, put_u64};
-use super::segment::{Counts, SegmentInfo};
+use super::fields::{FieldReader, put_i64, put_u16, put_u32, put_u64};
+use super::segment::{SegmentInfo, SegmentStats};
 use crate::cluster::ClusterTable;
-use crate::table::Table;
+use crate::table::MetadataTable;
 
 const MAGIC: &[u8; 8] = b"ALMA-man";
 
@@ -117,7 +117,7 @@ impl Manifest {
         if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
             return Err(damaged("checksum mismatch"));
         }
-        let mut fields = Fields(body);
+        let mut fields = FieldReader(body);
         if fields.take(MAGIC.len()) != Some(MAGIC) {
             return Err(damaged("not a manifest file"));
         }
@@ -140,7 +140,7 @@ impl Manifest {
         }
     }
 
-    fn decode_fields(fields: &mut Fields<'_>) -> Option<Self> {
+    fn decode_fields(fields: &mut FieldReader<'_>) -> Option<Self> {
         let number = fields.u64()?;
         let applied = (LogIndex(fields.u64()?), Term(fields.u64()?));
         let (revision, compacted, next_generation) = (fields.i64()?, fields.i64()?, fields.u64()?);
@@ -181,7 +181,7 @@ impl Manifest {
 
 /// The format version of a manifest that this release has encoded.
 pub(super) fn format_version(encoded: &[u8]) -> u32 {
-    let version = Fields(&encoded[MAGIC.len()..]).u32();
+    let version = FieldReader(&encoded[MAGIC.len()..]).u32();
     version.expect("a manifest begins with its format version")
 }
 
@@ -206,7 +206,7 @@ fn put_long(into: &mut Vec<u8>, bytes: &[u8]) {
     into.extend_from_slice(bytes);
 }
 
-fn take_long(fields: &mut Fields<'_>) -> Option<Bytes> {
+fn take_long(fields: &mut FieldReader<'_>) -> Option<Bytes> {
     let len = fields.u32()? as usize;
     fields.take(len).map(Bytes::copy_from_slice)
 }
@@ -221,10 +221,10 @@ fn put_segment(into: &mut Vec<u8>, segment: &SegmentInfo) {
     put_i64(into, segment.clean_to);
 }
 
-fn take_segment(fields: &mut Fields<'_>) -> Option<SegmentInfo> {
+fn take_segment(fields: &mut FieldReader<'_>) -> Option<SegmentInfo> {
     let (first, last, generation, bytes) = (fields.i64()?, fields.i64()?, fields.u64()?, fields.u64()?);
     let checksum = fields.u32()?;
-    let counts = Counts::take(fields)?;
+    let counts = SegmentStats::take(fields)?;
     let clean_to = fields.i64()?;
     Some(SegmentInfo {
         first,
@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     fn segment(first: i64, last: i64, generation: u64) -> SegmentInfo {
-        let counts = Counts {
+        let counts = SegmentStats {
             records: 3,
             raw_bytes: 77,
             tombstones: 1,

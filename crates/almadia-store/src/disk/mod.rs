@@ -35,12 +35,12 @@ mod snapshot_sink;
 mod snapshot_source;
 
 pub use archive::{Archive, ArchiveSource, RestoreOverrides, is_archive};
-pub use checkpoint::CheckpointDone;
+pub use checkpoint::CheckpointResult;
 pub use disk_store::{DiskStore, Options};
 pub use error::{Damage, StorageError};
 pub use foreign::ForeignState;
 pub use inspect::Summary;
-pub(crate) use lookup::{Cursor, Segments};
+pub(crate) use lookup::{RecordCursor, SegmentSet};
 pub use manifest::MANIFEST_BYTES_MAX;
 pub use repair::ScrubResult;
 pub use replay::{ReplayTarget, ReplayedChange};
@@ -52,3 +52,6 @@ pub use self::{
     DiskStore as Keeper, ReplayedChange as Replayed, RestoreOverrides as Beginning, ScrubResult as Scrubbed,
     StorageError as KeeperError,
 };
+
+#[doc(hidden)]
+pub use self::CheckpointResult as CheckpointDone;

@@ -8,7 +8,7 @@ use almadia_disk::Disk;
 
 use super::disk_store::{DiskStore, Options};
 use super::error::{Damage, StorageError};
-use super::garbage::Garbage;
+use super::garbage::GarbageStats;
 use super::key_file;
 use super::load::load;
 use super::manifest::{self, Manifest};
@@ -118,7 +118,7 @@ impl DiskStore {
             next_generation: current.next_generation.max(seen + 1),
             previous: None,
             leftovers: Vec::new(),
-            garbage: Garbage::default(),
+            garbage: GarbageStats::default(),
             rewrite: None,
             key_files,
             pager: None,

@@ -6,12 +6,12 @@ use almadia_command::Revision;
 
 use super::disk_store::DiskStore;
 use super::error::{Damage, StorageError};
-use super::garbage::Garbage;
-use super::rewrite::Rewrite;
+use super::garbage::GarbageStats;
+use super::rewrite::SegmentRewrite;
 use super::segment::SegmentInfo;
 use super::segment_reader::verify_file;
 use crate::View;
-use crate::bounds::{Bounds, End};
+use crate::bounds::{KeyBounds, UpperBound};
 use crate::paging::EvictedRecords;
 use crate::record::{Position, Record, end_of};
 
@@ -174,7 +174,7 @@ impl DiskStore {
             rotten.counts.tombstones > 0 && rotten.first < compacted && older.clean_at() < compacted
         };
         let start = segments[..at].iter().position(needs_tombstones).unwrap_or(at);
-        let mut rewrite = Rewrite::new(segments, start..at + 1, compacted, &self.options);
+        let mut rewrite = SegmentRewrite::new(segments, start..at + 1, compacted, &self.options);
         let disk = self.disk.clone();
         rewrite.run(self, view, |segment| {
             if *segment == rotten {
@@ -183,7 +183,7 @@ impl DiskStore {
             let is_damaged = verify_file(disk.as_ref(), &segment.name(), segment).is_err();
             is_damaged.then(|| retained(view, segment, missing)).transpose()
         })?;
-        self.garbage = Garbage::default();
+        self.garbage = GarbageStats::default();
         self.end_rewrite(rewrite, view)
     }
 }
@@ -201,9 +201,9 @@ fn retained(
     if view.last_dropped.0 == compacted && revisions.contains(&compacted) {
         wanted.extend((0..=view.last_dropped.1).map(|sub| ((compacted, sub), None)));
     }
-    for entry in view.index.forward(view.index.span(Bounds {
+    for entry in view.index.forward(view.index.span(KeyBounds {
         start: &[],
-        end: End::Open,
+        end: UpperBound::Open,
     })) {
         let versions = entry.before(end_of(*revisions.end()));
         let versions = versions.take_while(|version| version.revision() >= compacted.max(*revisions.start()));

@@ -5,7 +5,7 @@
 
 use super::archive::{Archive, RestoreOverrides};
 use super::archive_records::ArchiveRecords;
-use super::batch::{Batch, infos};
+use super::batch::{SegmentBatch, infos};
 use super::disk_store::{DiskStore, Options};
 use super::error::{Damage, StorageError};
 use super::manifest::Manifest;
@@ -82,10 +82,10 @@ impl<R: Read> Archive<R> {
             )));
         }
         let mut disk_store = DiskStore::open_empty(disk, options, self.paging.as_ref())?;
-        let mut replay = Replay {
+        let mut replay = ReplayState {
             disk: disk.as_ref(),
             next_generation: &mut disk_store.next_generation,
-            batch: Batch::new(&options, 0),
+            batch: SegmentBatch::new(&options, 0),
             target,
             base: (tables.revision, tables.journal.last_sequence()),
             tables,
@@ -104,10 +104,10 @@ impl<R: Read> Archive<R> {
     }
 }
 
-struct Replay<'a> {
+struct ReplayState<'a> {
     disk: &'a dyn Disk,
     next_generation: &'a mut u64,
-    batch: Batch,
+    batch: SegmentBatch,
     target: &'a ReplayTarget,
     /// The revision and the last event of the backup.
     base: (Revision, u64),
@@ -129,7 +129,7 @@ struct CurrentRevision {
     excluded: u32,
 }
 
-impl Replay<'_> {
+impl ReplayState<'_> {
     fn run(
         &mut self,
         records: impl Iterator<Item = Result<Record, StorageError>>,

@@ -6,9 +6,9 @@
 use std::fmt;
 use std::ops::Range;
 
-use super::batch::{Batch, infos};
+use super::batch::{SegmentBatch, infos};
 use super::block::StoredRecord;
-use super::checkpoint::Replacement;
+use super::checkpoint::SegmentReplacement;
 use super::disk_store::{DiskStore, Options};
 use super::error::{Damage, StorageError};
 use super::garbage::tombstones_needed_after;
@@ -20,13 +20,13 @@ use crate::record::Record;
 use almadia_disk::Disk;
 
 /// A rewrite in progress.
-pub(super) struct Rewrite {
+pub(super) struct SegmentRewrite {
     /// The adjacent segments being replaced, oldest first.
     old: Vec<SegmentInfo>,
     /// Number of old segments that are fully processed.
     done: usize,
     reading: Option<SegmentReader>,
-    batch: Batch,
+    batch: SegmentBatch,
     /// The compacted revision at the start of the rewrite. All records that were dead at that point are dropped.
     compacted: i64,
     /// Tombstones up to this revision can be dropped, because the records they hid are gone or removed by this rewrite.
@@ -34,16 +34,16 @@ pub(super) struct Rewrite {
     tombstones_to: i64,
 }
 
-impl fmt::Debug for Rewrite {
+impl fmt::Debug for SegmentRewrite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rewrite")
+        f.debug_struct("SegmentRewrite")
             .field("old", &self.old)
             .field("done", &self.done)
             .finish_non_exhaustive()
     }
 }
 
-impl Rewrite {
+impl SegmentRewrite {
     pub(super) fn new(
         segments: &[SegmentInfo],
         run: Range<usize>,
@@ -55,7 +55,7 @@ impl Rewrite {
             old: segments[run].to_vec(),
             done: 0,
             reading: None,
-            batch: Batch::new(options, compacted),
+            batch: SegmentBatch::new(options, compacted),
             compacted,
         }
     }
@@ -132,7 +132,7 @@ impl DiskStore {
     pub(super) fn begin_rewrite(&mut self, run: Range<usize>, view: &View) {
         assert!(self.rewrite.is_none(), "one rewrite at a time");
         self.garbage.abandon_walk();
-        self.rewrite = Some(Rewrite::new(
+        self.rewrite = Some(SegmentRewrite::new(
             &self.current.segments,
             run,
             view.compacted().0,
@@ -169,7 +169,7 @@ impl DiskStore {
         }
     }
 
-    fn step_blocks(&mut self, rewrite: &mut Rewrite, view: &View) -> Result<bool, StorageError> {
+    fn step_blocks(&mut self, rewrite: &mut SegmentRewrite, view: &View) -> Result<bool, StorageError> {
         for _ in 0..self.options.slice_blocks {
             let is_unneeded = |old: &SegmentInfo| {
                 self.garbage.has_no_live_record(old)
@@ -184,10 +184,14 @@ impl DiskStore {
         Ok(true)
     }
 
-    pub(super) fn end_rewrite(&mut self, mut rewrite: Rewrite, view: &View) -> Result<(), StorageError> {
+    pub(super) fn end_rewrite(
+        &mut self,
+        mut rewrite: SegmentRewrite,
+        view: &View,
+    ) -> Result<(), StorageError> {
         let finished = rewrite.batch.finish(self.disk.as_ref());
         let new = finished.inspect_err(|_| rewrite.batch.abandon(self.disk.as_ref()))?;
-        let replacement = Replacement {
+        let replacement = SegmentReplacement {
             old: rewrite.old.clone(),
             new: new.clone(),
         };

@@ -8,7 +8,7 @@
 //! tail:   footer length u32, format version u32, masked CRC32C of all bytes before this u32, magic 8
 //! ```
 
-use super::fields::{Fields, put_i64, put_u32, put_u64};
+use super::fields::{FieldReader, put_i64, put_u32, put_u64};
 use super::names;
 
 /// The signature at the start and end of a segment.
@@ -41,7 +41,7 @@ pub(super) struct SegmentInfo {
     pub(super) bytes: u64,
     /// CRC32C of the whole file.
     pub(super) checksum: u32,
-    pub(super) counts: Counts,
+    pub(super) counts: SegmentStats,
     /// Every record that was dead at this compacted revision has been removed.
     pub(super) clean_to: i64,
 }
@@ -59,7 +59,7 @@ impl SegmentInfo {
 
 /// Record counts and sizes for a segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct SegmentStats {
     pub(super) records: u64,
     /// Uncompressed size of the records. Excludes provenance, because garbage collection compares this value with the
     /// index, which does not track provenance size.
@@ -69,7 +69,7 @@ pub(super) struct Counts {
     pub(super) tombstone_bytes: u64,
 }
 
-impl Counts {
+impl SegmentStats {
     pub(super) fn put(&self, into: &mut Vec<u8>) {
         put_u64(into, self.records);
         put_u64(into, self.raw_bytes);
@@ -78,7 +78,7 @@ impl Counts {
     }
 
     /// Decodes and validates the counts. A segment has at least one record.
-    pub(super) fn take(fields: &mut Fields<'_>) -> Option<Self> {
+    pub(super) fn take(fields: &mut FieldReader<'_>) -> Option<Self> {
         let (records, raw_bytes) = (fields.u64()?, fields.u64()?);
         let (tombstones, tombstone_bytes) = (fields.u64()?, fields.u64()?);
         let can_be =
@@ -103,7 +103,7 @@ fn mask(checksum: u32) -> u32 {
 pub(super) struct Footer {
     pub(super) first: i64,
     pub(super) last: i64,
-    pub(super) counts: Counts,
+    pub(super) counts: SegmentStats,
     /// Block offsets in ascending order, starting with [`HEADER_BYTES`].
     pub(super) offsets: Vec<u64>,
 }
@@ -144,9 +144,9 @@ impl Footer {
 
     /// Reads the footer, which begins at `start`, directly after the last block.
     pub(super) fn decode(bytes: &[u8], start: u64) -> Option<Self> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         let (first, last) = (fields.i64()?, fields.i64()?);
-        let counts = Counts::take(&mut fields)?;
+        let counts = SegmentStats::take(&mut fields)?;
         let block_count = fields.u64()?;
         if (fields.0.len() / 8) as u64 != block_count {
             return None;
@@ -169,16 +169,16 @@ impl Footer {
 
 /// The fixed-size trailer of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Tail {
+pub(super) struct SegmentTail {
     pub(super) footer_len: u32,
     pub(super) version: u32,
     /// CRC32C of all bytes before it, masked.
     pub(super) checksum: u32,
 }
 
-impl Tail {
+impl SegmentTail {
     pub(super) fn decode(bytes: &[u8; TAIL_BYTES]) -> Option<Self> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         let tail = Self {
             footer_len: fields.u32()?,
             version: fields.u32()?,
@@ -201,12 +201,12 @@ mod tests {
             let mut offsets = vec![HEADER_BYTES];
             offsets.extend(gaps.iter().scan(HEADER_BYTES, |at, gap| { *at += gap; Some(*at) }));
             let start = offsets.last().unwrap() + 20;
-            let counts = Counts { records: 9, raw_bytes: 100, tombstones: 2, tombstone_bytes: 20 };
+            let counts = SegmentStats { records: 9, raw_bytes: 100, tombstones: 2, tombstone_bytes: 20 };
             let footer = Footer { first: 2, last: 8, counts, offsets };
             let bytes = footer.encode(7, FORMAT_VERSION);
             let (body, tail) = bytes.split_last_chunk::<TAIL_BYTES>().unwrap();
             prop_assert_eq!(Footer::decode(body, start), Some(footer));
-            prop_assert_eq!(Tail::decode(tail).unwrap().footer_len as usize, body.len());
+            prop_assert_eq!(SegmentTail::decode(tail).unwrap().footer_len as usize, body.len());
             let _ = Footer::decode(&garbage, start);
         }
     }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::block::{StoredRecord, read_block};
 use super::error::{Damage, StorageError};
-use super::fields::Fields;
+use super::fields::FieldReader;
 use super::lookup::{BlockLocation, OpenSegment};
-use super::segment::{FORMAT_VERSION, Footer, HEADER_BYTES, SegmentInfo, TAIL_BYTES, Tail, is_header};
+use super::segment::{FORMAT_VERSION, Footer, HEADER_BYTES, SegmentInfo, SegmentTail, TAIL_BYTES, is_header};
 
 /// Chunk size for verifying the whole file.
 const CHECK_BYTES: usize = 256 << 10;
@@ -44,7 +44,7 @@ impl SegmentReader {
         let mut tail_bytes = [0; TAIL_BYTES];
         let tail_start = info.bytes - TAIL_BYTES as u64;
         file.read_at(tail_start, &mut tail_bytes)?;
-        let tail = Tail::decode(&tail_bytes).ok_or_else(|| damaged("invalid segment trailer"))?;
+        let tail = SegmentTail::decode(&tail_bytes).ok_or_else(|| damaged("invalid segment trailer"))?;
         if tail.version > FORMAT_VERSION {
             return Err(newer_or_damaged(file.as_ref(), &name, info, tail.version));
         }
@@ -94,7 +94,7 @@ impl SegmentReader {
         self.file.read_at(offset, &mut self.stored)?;
         self.checksum = crc32c::crc32c_append(self.checksum, &self.stored);
         read_block(&self.stored, &mut self.raw).map_err(|why| self.damaged(why))?;
-        let (mut fields, mut first) = (Fields(&self.raw), None);
+        let (mut fields, mut first) = (FieldReader(&self.raw), None);
         while !fields.is_done() {
             let stored = StoredRecord::take(&mut fields)
                 .ok_or_else(|| self.damaged("block contains a truncated record"))?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::block::{BlockEncoder, StoredRecord};
 use super::lookup::{BlockLocation, OpenSegment};
 use super::names;
-use super::segment::{Counts, FIRST_FORMAT_VERSION, FORMAT_VERSION, Footer, SegmentInfo, header};
+use super::segment::{FIRST_FORMAT_VERSION, FORMAT_VERSION, Footer, SegmentInfo, SegmentStats, header};
 
 /// Approximate write size, in uncompressed blocks. Batching helps because the kernel's cost is mostly per call.
 const BLOCKS_PER_WRITE: usize = 16;
@@ -22,7 +22,7 @@ pub(super) struct SegmentWriter {
     /// The oldest format that can hold the records so far.
     version: u32,
     last: Option<(i64, u32)>,
-    counts: Counts,
+    counts: SegmentStats,
     blocks: Vec<BlockLocation>,
     raw: Vec<u8>,
     block_bytes: usize,
@@ -41,7 +41,7 @@ impl SegmentWriter {
             checksum: 0,
             version: FIRST_FORMAT_VERSION,
             last: None,
-            counts: Counts::default(),
+            counts: SegmentStats::default(),
             blocks: Vec::new(),
             raw: Vec::with_capacity(block_bytes * 2),
             block_bytes,

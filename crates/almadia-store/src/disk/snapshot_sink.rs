@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::disk_store::DiskStore;
 use super::error::{Damage, StorageError};
-use super::garbage::Garbage;
+use super::garbage::GarbageStats;
 use super::load::load;
 use super::manifest::Manifest;
 use super::names::{self, INCOMING_DIR, SEGMENT_DIR};
@@ -328,7 +328,7 @@ impl DiskStore {
             self.give_up_segments(&new, error.may_be_named);
             return Err(error.into());
         }
-        self.garbage = Garbage::default();
+        self.garbage = GarbageStats::default();
         self.pager = store.pager();
         self.forget_previous();
         store.publish().note_checkpointed(Revision(self.current.revision));

@@ -34,14 +34,14 @@ pub struct SnapshotSource {
     applied: (LogIndex, Term),
     files: Vec<SnapshotFile>,
     /// One pin for each entry of `files`.
-    pins: Vec<Pin>,
+    pins: Vec<PinnedSegment>,
     /// The running checksum of the file being read.
     summed: Mutex<RunningChecksum>,
 }
 
 /// Keeps a segment readable after the disk store has removed it.
 #[derive(Debug)]
-struct Pin {
+struct PinnedSegment {
     /// The name of a hard link, which needs no file descriptor, or of the segment itself if `open` is set.
     name: String,
     /// An open handle to the segment, used if the volume does not support hard links.
@@ -77,11 +77,11 @@ impl DiskStore {
             let link = names::inside(OUTGOING_DIR, &plain);
             // File systems differ in the error for a missing feature (EPERM, EOPNOTSUPP, ENOSYS, EIO), so any error counts.
             source.pins.push(match self.disk.link(&segment.name(), &link) {
-                Ok(()) => Pin {
+                Ok(()) => PinnedSegment {
                     name: link,
                     open: None,
                 },
-                Err(_) => Pin {
+                Err(_) => PinnedSegment {
                     name: segment.name(),
                     open: Some(self.disk.open(&segment.name())?),
                 },

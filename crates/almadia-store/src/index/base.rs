@@ -1,10 +1,10 @@
 //! Holds the keys of a leaf with their versions, except the few newest puts.
 
-use super::history::History;
+use super::history::KeyHistory;
 use super::leaf::below;
-use super::rows::Rows;
-use super::sweep::{SweepFlags, SweepStats, Trim};
-use super::version::{Metadata, Version};
+use super::rows::PackedRows;
+use super::sweep::{SweepFlags, SweepOptions, SweepStats};
+use super::version::{Version, VersionMetadata};
 use crate::record::{Position, Record, end_of};
 use std::hint::black_box;
 use triomphe::Arc;
@@ -14,11 +14,11 @@ const HISTORY_BYTES: usize = 88;
 
 /// The shared part of a leaf. Invariant: if a key's newest version is evicted, so are all its older versions.
 #[derive(Clone, Default)]
-pub(super) struct Base {
-    pub(super) rows: Rows,
+pub(super) struct LeafBase {
+    pub(super) rows: PackedRows,
     /// The newest record of each key. For an evicted record, the key's row stores the metadata.
-    newest: Column<Record>,
-    older: Column<Arc<History>>,
+    newest: SparseColumn<Record>,
+    older: SparseColumn<Arc<KeyHistory>>,
     /// Bit `i` is set if key `i` has exactly one older version, stored in its row instead of a history. Deleting an
     /// evicted key then allocates only a tombstone, which matters when revoking a lease with a million keys.
     inline: u64,
@@ -26,9 +26,9 @@ pub(super) struct Base {
 
 /// An optional item per key. Trailing empty slots are not stored, so an empty column allocates nothing.
 #[derive(Clone)]
-struct Column<T>(Vec<Option<T>>);
+struct SparseColumn<T>(Vec<Option<T>>);
 
-impl Base {
+impl LeafBase {
     #[inline]
     pub(super) fn newest(&self, slot: usize) -> Version<'_> {
         match self.newest.get(slot) {
@@ -49,7 +49,7 @@ impl Base {
         }
     }
 
-    fn inline_version(&self, slot: usize) -> Option<Metadata> {
+    fn inline_version(&self, slot: usize) -> Option<VersionMetadata> {
         (self.inline & 1 << slot != 0).then(|| match self.newest.get(slot) {
             Some(_) => self.rows.metadata(slot),
             None => self.rows.kept_metadata(slot),
@@ -148,7 +148,7 @@ impl Base {
     }
 
     /// Drops and evicts superseded versions.
-    pub(super) fn trim_histories(&mut self, trim: Trim, freed: &mut SweepStats) {
+    pub(super) fn trim_histories(&mut self, trim: SweepOptions, freed: &mut SweepStats) {
         self.touch_history();
         for slot in 0..self.rows.len() {
             if let Some(older) = self.inline_version(slot)
@@ -188,7 +188,7 @@ impl Base {
     }
 
     /// Evicts newest records. The histories must have been trimmed with the same `trim`.
-    pub(super) fn evict_newest(&mut self, trim: Trim, freed: &mut SweepStats) {
+    pub(super) fn evict_newest(&mut self, trim: SweepOptions, freed: &mut SweepStats) {
         let goes = |record: &Record| {
             record.mod_revision() <= trim.evictable && (trim.evicts_values() || record.is_tombstone())
         };
@@ -198,19 +198,19 @@ impl Base {
         self.rows.set_metadata(self.inline, |slot| {
             let record = self.newest.0.get_mut(slot)?.take_if(|record| goes(record))?;
             freed.note_evicted(&record);
-            Some(Metadata::of(&record))
+            Some(VersionMetadata::of(&record))
         });
         self.newest.fit();
     }
 }
 
-impl<T> Default for Column<T> {
+impl<T> Default for SparseColumn<T> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T: Clone> Column<T> {
+impl<T: Clone> SparseColumn<T> {
     fn get(&self, slot: usize) -> Option<&T> {
         self.0.get(slot)?.as_ref()
     }

@@ -1,14 +1,14 @@
 //! Iterates lazily over index entries in forward or reverse key order.
 
 use super::leaf::Leaf;
-use super::node::{Inner, Node, Prefetch};
-use super::{EntryRef, Span};
+use super::node::{InnerNode, Node, Prefetch};
+use super::{EntryRef, IndexSpan};
 
 /// A position in the tree: the path from the root and a slot in a leaf.
 #[derive(Clone)]
 struct TreePosition<'a> {
     /// Each inner node on the path with the chosen child, from the root on.
-    way: Vec<(&'a Inner, usize)>,
+    way: Vec<(&'a InnerNode, usize)>,
     leaf: &'a Leaf,
     slot: usize,
     /// Whether the caller will read older versions.
@@ -77,7 +77,7 @@ impl<'a> TreePosition<'a> {
         }
     }
 
-    fn descend(&mut self, mut node: &'a Node, which: impl Fn(&Inner) -> usize) {
+    fn descend(&mut self, mut node: &'a Node, which: impl Fn(&InnerNode) -> usize) {
         loop {
             match node {
                 Node::Leaf(leaf) => {
@@ -96,14 +96,14 @@ impl<'a> TreePosition<'a> {
 }
 
 /// An iterator over entries in key order.
-pub(crate) struct Forward<'a> {
+pub(crate) struct ForwardIter<'a> {
     /// `None` when there are no entries. Points at the next entry to return, or one past the end of its leaf.
     place: Option<TreePosition<'a>>,
     left: u64,
 }
 
-impl<'a> Forward<'a> {
-    pub(super) fn new(root: &'a Node, span: Span, looks_back: bool) -> Self {
+impl<'a> ForwardIter<'a> {
+    pub(super) fn new(root: &'a Node, span: IndexSpan, looks_back: bool) -> Self {
         let left = span.inside.entries;
         Self {
             place: (left > 0).then(|| TreePosition::select(root, span.first, looks_back)),
@@ -112,7 +112,7 @@ impl<'a> Forward<'a> {
     }
 }
 
-impl<'a> Iterator for Forward<'a> {
+impl<'a> Iterator for ForwardIter<'a> {
     type Item = EntryRef<'a>;
 
     fn next(&mut self) -> Option<EntryRef<'a>> {
@@ -135,7 +135,7 @@ pub(crate) struct ReverseIter<'a> {
 }
 
 impl<'a> ReverseIter<'a> {
-    pub(super) fn new(root: &'a Node, span: Span, looks_back: bool) -> Self {
+    pub(super) fn new(root: &'a Node, span: IndexSpan, looks_back: bool) -> Self {
         let left = span.inside.entries;
         Self {
             place: (left > 0).then(|| TreePosition::select(root, span.first + left - 1, looks_back)),

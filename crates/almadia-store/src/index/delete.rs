@@ -1,7 +1,7 @@
 //! Adds the tombstones of a range leaf by leaf, without a search for each key.
 
 use super::node::Node;
-use super::{Index, Span, UsageChange};
+use super::{Index, IndexSpan, UsageChange};
 use crate::record::Record;
 use std::ops::Range;
 use triomphe::Arc;
@@ -11,7 +11,11 @@ pub(super) type MakeTombstone<'a> = dyn FnMut(&Record) -> (Record, UsageChange) 
 
 impl Index {
     /// Deletes the live keys of a span, in key order. The span must come from this index.
-    pub(crate) fn delete_span(&mut self, span: Span, mut make: impl FnMut(&Record) -> (Record, UsageChange)) {
+    pub(crate) fn delete_span(
+        &mut self,
+        span: IndexSpan,
+        mut make: impl FnMut(&Record) -> (Record, UsageChange),
+    ) {
         if span.inside.live == 0 {
             return;
         }

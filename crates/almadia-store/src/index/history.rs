@@ -1,9 +1,9 @@
 //! Holds the superseded versions of one key: old ones as packed metadata, others as records.
 
 use super::sweep::SweepStats;
-use super::version::{Metadata, Version};
+use super::version::{Version, VersionMetadata};
 use crate::record::{Position, Record};
-use crate::sequence::Sequence;
+use crate::sequence::RecordSequence;
 use almadia_command::Revision;
 use triomphe::{Arc, ThinArc};
 
@@ -16,10 +16,10 @@ const CHUNK_BYTES: usize = if cfg!(test) { 12 } else { 256 };
 
 /// A key's superseded versions, oldest first: `full`, `open`, then `resident`. Never empty while in the index.
 #[derive(Clone, Default)]
-pub(super) struct History {
-    full: Option<Arc<Vec<Chunk>>>,
-    open: Option<Chunk>,
-    resident: Resident,
+pub(super) struct KeyHistory {
+    full: Option<Arc<Vec<MetadataChunk>>>,
+    open: Option<MetadataChunk>,
+    resident: ResidentRecords,
     /// The encoded length of all versions.
     bytes: u64,
     /// The revision of the first version.
@@ -28,15 +28,15 @@ pub(super) struct History {
 
 /// Packed metadata of consecutive versions. Never empty.
 #[derive(Clone)]
-struct Chunk(ThinArc<(), u8>);
+struct MetadataChunk(ThinArc<(), u8>);
 
 #[derive(Clone)]
-enum Resident {
+enum ResidentRecords {
     Few(Vec<Record>),
-    Many(Box<Sequence>),
+    Many(Box<RecordSequence>),
 }
 
-impl History {
+impl KeyHistory {
     pub(super) fn is_empty(&self) -> bool {
         self.full.is_none() && self.open.is_none() && !self.has_records()
     }
@@ -57,15 +57,15 @@ impl History {
 
     /// Appends the last version of a deleted key without reserving capacity, since most such keys are not recreated.
     pub(super) fn push_last(&mut self, record: Record) {
-        if let Resident::Few(records) = &mut self.resident {
+        if let ResidentRecords::Few(records) = &mut self.resident {
             records.reserve_exact(1);
         }
         self.push(record);
     }
 
     /// Appends evicted versions, which must be newer than all evicted ones and older than all resident ones.
-    pub(super) fn push_evicted(&mut self, versions: impl IntoIterator<Item = Metadata>) {
-        let (mut bytes, mut before) = (Vec::with_capacity(2 * CHUNK_BYTES), Metadata::default());
+    pub(super) fn push_evicted(&mut self, versions: impl IntoIterator<Item = VersionMetadata>) {
+        let (mut bytes, mut before) = (Vec::with_capacity(2 * CHUNK_BYTES), VersionMetadata::default());
         if let Some(open) = &self.open {
             bytes.extend_from_slice(&open.0.slice);
             before = open.iter().last().unwrap_or_default();
@@ -75,12 +75,12 @@ impl History {
             version.pack(&before, &mut bytes);
             before = version;
             if bytes.len() >= CHUNK_BYTES {
-                Arc::make_mut(self.full.get_or_insert_default()).extend(Chunk::of(&bytes));
+                Arc::make_mut(self.full.get_or_insert_default()).extend(MetadataChunk::of(&bytes));
                 bytes.clear();
-                before = Metadata::default();
+                before = VersionMetadata::default();
             }
         }
-        self.open = Chunk::of(&bytes);
+        self.open = MetadataChunk::of(&bytes);
     }
 
     /// The newest version before `end`.
@@ -134,7 +134,7 @@ impl History {
     pub(super) fn drop_before(&mut self, end: Position, freed: &mut SweepStats) {
         let freed_before = freed.bytes;
         if let Some(full) = self.full.take() {
-            let left: Vec<Chunk> = full.iter().filter_map(|chunk| chunk.rest(end, freed)).collect();
+            let left: Vec<MetadataChunk> = full.iter().filter_map(|chunk| chunk.rest(end, freed)).collect();
             self.full = (!left.is_empty()).then(|| Arc::new(left));
         }
         self.open = self.open.take().and_then(|open| open.rest(end, freed));
@@ -150,30 +150,30 @@ impl History {
         let records = self.resident.take_before(end);
         records.iter().for_each(|record| freed.note_evicted(record));
         self.bytes -= records.iter().map(Record::encoded_len).sum::<u64>();
-        self.push_evicted(records.iter().map(Metadata::of));
+        self.push_evicted(records.iter().map(VersionMetadata::of));
     }
 
     /// Prefetches the records of a short history.
     pub(super) fn touch(&self) -> i64 {
         match &self.resident {
-            Resident::Few(records) => records
+            ResidentRecords::Few(records) => records
                 .iter()
                 .fold(0, |all, record| all ^ record.mod_revision().0),
-            Resident::Many(_) => 0,
+            ResidentRecords::Many(_) => 0,
         }
     }
 }
 
-impl Chunk {
+impl MetadataChunk {
     fn of(bytes: &[u8]) -> Option<Self> {
         (!bytes.is_empty()).then(|| Self(ThinArc::from_header_and_slice((), bytes)))
     }
 
-    fn iter(&self) -> impl Iterator<Item = Metadata> {
-        let (mut bytes, mut last) = (&self.0.slice, Metadata::default());
+    fn iter(&self) -> impl Iterator<Item = VersionMetadata> {
+        let (mut bytes, mut last) = (&self.0.slice, VersionMetadata::default());
         std::iter::from_fn(move || {
             bytes.first()?;
-            last = Metadata::unpack(&last, &mut bytes);
+            last = VersionMetadata::unpack(&last, &mut bytes);
             Some(last)
         })
     }
@@ -187,7 +187,7 @@ impl Chunk {
         if !self.begins_before(end) {
             return Some(self.clone());
         }
-        let (mut bytes, mut before) = (Vec::new(), Metadata::default());
+        let (mut bytes, mut before) = (Vec::new(), VersionMetadata::default());
         for version in self.iter() {
             if version.position() < end {
                 freed.note_dropped(Version::Evicted(version));
@@ -200,18 +200,18 @@ impl Chunk {
     }
 }
 
-impl Default for Resident {
+impl Default for ResidentRecords {
     fn default() -> Self {
         Self::Few(Vec::new())
     }
 }
 
-impl Resident {
+impl ResidentRecords {
     fn push(&mut self, record: Record) {
         match self {
             Self::Few(records) if records.len() < FEW_MAX => records.push(record),
             Self::Few(records) => {
-                let mut sequence = Sequence::default();
+                let mut sequence = RecordSequence::default();
                 records
                     .drain(..)
                     .chain([record])

@@ -4,14 +4,14 @@
 //! records. Up to `FRESH_MAX` newer versions are stored alongside it before the base is rebuilt. Any other change (a
 //! new key, a dropped version) rebuilds the base immediately.
 
-use super::base::Base;
+use super::base::LeafBase;
 use super::delete::MakeTombstone;
 use super::node::Prefetch;
-use super::rows::Rows;
-use super::slots::Slots;
-use super::sweep::{SweepFlags, SweepStats, Trim};
+use super::rows::PackedRows;
+use super::slots::InlineVec;
+use super::sweep::{SweepFlags, SweepOptions, SweepStats};
 use super::version::Version;
-use super::{Counts, EntryRef, UsageChange};
+use super::{EntryRef, KeyCounts, UsageChange};
 use crate::record::{Position, Record};
 use crate::usage::Usage;
 use std::hint::black_box;
@@ -34,11 +34,11 @@ const NO_SLOTS: u64 = u64::MAX;
 /// A leaf node with sorted keys. Only the root of an empty index can be an empty leaf.
 #[derive(Clone)]
 pub(super) struct Leaf {
-    base: Arc<Base>,
+    base: Arc<LeafBase>,
     /// Bit `i` is set if the newest version of key `i` is not a tombstone.
     live: u64,
     /// Versions added since the base was last rebuilt, oldest first.
-    fresh: Slots<Record, FRESH_MAX>,
+    fresh: InlineVec<Record, FRESH_MAX>,
     /// The key of each fresh version: byte `i` is the slot of fresh version `i`.
     slots: u64,
     /// See [`Leaf::bytes`].
@@ -62,7 +62,7 @@ impl Leaf {
         Self {
             base: Arc::default(),
             live: 0,
-            fresh: Slots::new(),
+            fresh: InlineVec::new(),
             slots: NO_SLOTS,
             bytes: 0,
             holds: SweepFlags::default(),
@@ -80,7 +80,7 @@ impl Leaf {
         self.holds
     }
 
-    pub(super) fn rows(&self) -> &Rows {
+    pub(super) fn rows(&self) -> &PackedRows {
         &self.base.rows
     }
 
@@ -177,9 +177,9 @@ impl Leaf {
         !((differences & !HIGHEST).wrapping_add(!HIGHEST) | differences) & HIGHEST
     }
 
-    pub(super) fn counts_before(&self, slot: usize) -> Counts {
+    pub(super) fn counts_before(&self, slot: usize) -> KeyCounts {
         let live = self.live & below(slot);
-        Counts {
+        KeyCounts {
             entries: slot as u64,
             live: u64::from(live.count_ones()),
         }
@@ -220,9 +220,9 @@ impl Leaf {
     }
 
     /// Rebuilds the base, merging in the fresh versions.
-    fn renew(&mut self) -> &mut Base {
+    fn renew(&mut self) -> &mut LeafBase {
         let base = Arc::make_mut(&mut self.base);
-        let fresh = std::mem::replace(&mut self.fresh, Slots::new());
+        let fresh = std::mem::replace(&mut self.fresh, InlineVec::new());
         for (slot, record) in self.slots.to_le_bytes().into_iter().zip(fresh) {
             base.supersede(usize::from(slot), record);
         }
@@ -256,7 +256,7 @@ impl Leaf {
     }
 
     /// Drops compacted versions and evicts records as specified by `trim`.
-    pub(super) fn trim(&mut self, trim: Trim, freed: &mut SweepStats) {
+    pub(super) fn trim(&mut self, trim: SweepOptions, freed: &mut SweepStats) {
         self.touch();
         let freed_before = freed.bytes;
         self.renew().trim_histories(trim, freed);

@@ -24,7 +24,7 @@ mod upsert;
 mod usage;
 mod version;
 
-use crate::bounds::{Bounds, End};
+use crate::bounds::{KeyBounds, UpperBound};
 use crate::record::Record;
 use almadia_command::Revision;
 use leaf::Leaf;
@@ -33,23 +33,23 @@ use std::borrow::Cow;
 use std::ops::{Add, AddAssign, Sub};
 use triomphe::Arc;
 
-pub(crate) use cursor::{Forward, ReverseIter};
+pub(crate) use cursor::{ForwardIter, ReverseIter};
 pub(crate) use entry::EntryRef;
-pub(crate) use rows::Rows;
-pub(crate) use sweep::{SweepFlags, Trim};
+pub(crate) use rows::PackedRows;
+pub(crate) use sweep::{SweepFlags, SweepOptions};
 pub(crate) use usage::{UsageChange, UsageSink};
 pub(crate) use version::Version;
 
 /// Total and live key counts for a range of the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct KeyCounts {
     /// Number of keys with at least one version, including deleted keys.
     pub(crate) entries: u64,
     /// Number of keys whose newest version is not a tombstone.
     pub(crate) live: u64,
 }
 
-impl Add for Counts {
+impl Add for KeyCounts {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -60,13 +60,13 @@ impl Add for Counts {
     }
 }
 
-impl AddAssign for Counts {
+impl AddAssign for KeyCounts {
     fn add_assign(&mut self, other: Self) {
         *self = *self + other;
     }
 }
 
-impl Sub for Counts {
+impl Sub for KeyCounts {
     type Output = Self;
 
     fn sub(self, other: Self) -> Self {
@@ -79,18 +79,18 @@ impl Sub for Counts {
 
 /// A contiguous range of index entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
+pub(crate) struct IndexSpan {
     /// Number of entries before the span.
     first: u64,
     /// Key counts within the span.
-    pub(crate) inside: Counts,
+    pub(crate) inside: KeyCounts,
 }
 
 /// The key index, a copy-on-write B+tree. See the module documentation.
 #[derive(Clone)]
 pub(crate) struct Index {
     root: Node,
-    total: Counts,
+    total: KeyCounts,
     /// The sum of [`Leaf::bytes`].
     bytes: i64,
     record_bytes: u64,
@@ -100,7 +100,7 @@ impl Default for Index {
     fn default() -> Self {
         Self {
             root: Node::Leaf(Arc::new(Leaf::empty())),
-            total: Counts::default(),
+            total: KeyCounts::default(),
             bytes: 0,
             record_bytes: 0,
         }
@@ -109,7 +109,7 @@ impl Default for Index {
 
 impl Index {
     /// Returns the key counts of the whole index.
-    pub(crate) fn total(&self) -> Counts {
+    pub(crate) fn total(&self) -> KeyCounts {
         self.total
     }
 
@@ -135,8 +135,8 @@ impl Index {
     }
 
     /// Counts the keys that sort before `key`.
-    pub(crate) fn rank(&self, key: &[u8]) -> Counts {
-        let mut before = Counts::default();
+    pub(crate) fn rank(&self, key: &[u8]) -> KeyCounts {
+        let mut before = KeyCounts::default();
         let mut node = &self.root;
         loop {
             match node {
@@ -154,51 +154,51 @@ impl Index {
     }
 
     /// Returns the span of the entries within `bounds`.
-    pub(crate) fn span(&self, bounds: Bounds<'_>) -> Span {
+    pub(crate) fn span(&self, bounds: KeyBounds<'_>) -> IndexSpan {
         let first = self.rank(bounds.start);
         let past = match bounds.end {
-            End::Only => {
+            UpperBound::Only => {
                 let newest = self.get(bounds.start).map(EntryRef::newest);
                 let live = newest.is_some_and(|record| !record.is_tombstone());
                 first
-                    + Counts {
+                    + KeyCounts {
                         entries: u64::from(newest.is_some()),
                         live: u64::from(live),
                     }
             }
-            End::Before(end) if end <= bounds.start => first,
-            End::Before(end) => self.rank(end),
-            End::Open => self.total,
+            UpperBound::Before(end) if end <= bounds.start => first,
+            UpperBound::Before(end) => self.rank(end),
+            UpperBound::Open => self.total,
         };
-        Span {
+        IndexSpan {
             first: first.entries,
             inside: past - first,
         }
     }
 
     /// Iterates lazily over a span in key order. The span must come from this index.
-    pub(crate) fn forward(&self, span: Span) -> Forward<'_> {
-        Forward::new(&self.root, span, false)
+    pub(crate) fn forward(&self, span: IndexSpan) -> ForwardIter<'_> {
+        ForwardIter::new(&self.root, span, false)
     }
 
     /// Iterates over a span in key order. With `looks_back`, prefetches older versions leaf by leaf.
-    pub(crate) fn forward_looking(&self, span: Span, looks_back: bool) -> Forward<'_> {
-        Forward::new(&self.root, span, looks_back)
+    pub(crate) fn forward_looking(&self, span: IndexSpan, looks_back: bool) -> ForwardIter<'_> {
+        ForwardIter::new(&self.root, span, looks_back)
     }
 
     /// Iterates over a span in reverse key order.
-    pub(crate) fn backward(&self, span: Span) -> ReverseIter<'_> {
+    pub(crate) fn backward(&self, span: IndexSpan) -> ReverseIter<'_> {
         ReverseIter::new(&self.root, span, false)
     }
 
     /// Iterates over the visible versions within `bounds`, in key order.
     pub(crate) fn seen(
         &self,
-        bounds: Bounds<'_>,
+        bounds: KeyBounds<'_>,
         at: Option<Revision>,
     ) -> impl Iterator<Item = Cow<'_, Record>> {
         let (one, many) = match bounds.end {
-            End::Only => (self.get(bounds.start), None),
+            UpperBound::Only => (self.get(bounds.start), None),
             _ => (None, Some(self.forward_looking(self.span(bounds), at.is_some()))),
         };
         one.into_iter()

@@ -2,9 +2,9 @@
 
 use super::leaf::Leaf;
 use super::separators::Separators;
-use super::slots::Slots;
+use super::slots::InlineVec;
 use super::sweep::SweepFlags;
-use super::{Counts, UsageChange};
+use super::{KeyCounts, UsageChange};
 use crate::usage::Usage;
 use std::hint::black_box;
 use triomphe::Arc;
@@ -16,15 +16,15 @@ pub(super) const INNER_MAX: usize = 16;
 #[derive(Clone)]
 pub(super) enum Node {
     Leaf(Arc<Leaf>),
-    Inner(Arc<Inner>),
+    Inner(Arc<InnerNode>),
 }
 
 /// An inner node, with at least one child, in key order.
 #[derive(Clone)]
-pub(super) struct Inner {
-    children: Slots<Node, INNER_MAX>,
+pub(super) struct InnerNode {
+    children: InlineVec<Node, INNER_MAX>,
     /// The counts of each child. Unused slots are zero.
-    counts: [Counts; INNER_MAX],
+    counts: [KeyCounts; INNER_MAX],
     /// The live and history bytes of each child. Unused slots are undefined.
     bytes: [(u64, u64); INNER_MAX],
     /// The kinds of sweepable data that each child may contain. Unused slots are undefined.
@@ -34,7 +34,7 @@ pub(super) struct Inner {
 }
 
 impl Node {
-    pub(super) fn counts(&self) -> Counts {
+    pub(super) fn counts(&self) -> KeyCounts {
         match self {
             Self::Leaf(leaf) => leaf.counts_before(leaf.len()),
             Self::Inner(inner) => inner.counts_before(inner.len()),
@@ -72,7 +72,7 @@ pub(super) trait Prefetch {
     fn touch(&self);
 }
 
-impl Prefetch for Inner {
+impl Prefetch for InnerNode {
     fn touch(&self) {
         let holders = self.children.iter().map(|child| match child {
             Node::Leaf(leaf) => leaf.base_holders(),
@@ -82,11 +82,11 @@ impl Prefetch for Inner {
     }
 }
 
-impl Inner {
+impl InnerNode {
     pub(super) fn of(child: Node) -> Self {
         let mut inner = Self {
-            children: Slots::new(),
-            counts: [Counts::default(); INNER_MAX],
+            children: InlineVec::new(),
+            counts: [KeyCounts::default(); INNER_MAX],
             bytes: [(0, 0); INNER_MAX],
             holds: [SweepFlags::default(); INNER_MAX],
             separators: Arc::default(),
@@ -122,7 +122,7 @@ impl Inner {
         self.children.get_mut(at)
     }
 
-    pub(super) fn counts_of(&self, at: usize) -> Counts {
+    pub(super) fn counts_of(&self, at: usize) -> KeyCounts {
         self.counts[at]
     }
 
@@ -140,7 +140,13 @@ impl Inner {
     }
 
     /// Updates a child's counts and adds `more` to its flags.
-    pub(super) fn note_change(&mut self, at: usize, counts: Counts, change: &UsageChange, more: SweepFlags) {
+    pub(super) fn note_change(
+        &mut self,
+        at: usize,
+        counts: KeyCounts,
+        change: &UsageChange,
+        more: SweepFlags,
+    ) {
         let usage = change.apply_to(self.usage_of(at));
         self.bytes[at] = (usage.live_bytes, usage.history_bytes);
         self.counts[at] = counts;
@@ -155,10 +161,10 @@ impl Inner {
         self.bytes[at] = (usage.live_bytes, usage.history_bytes);
     }
 
-    pub(super) fn counts_before(&self, at: usize) -> Counts {
+    pub(super) fn counts_before(&self, at: usize) -> KeyCounts {
         self.counts[..at]
             .iter()
-            .fold(Counts::default(), |sum, counts| sum + *counts)
+            .fold(KeyCounts::default(), |sum, counts| sum + *counts)
     }
 
     /// The child that holds the entry at `position`, and the entry's position in that child.
@@ -198,7 +204,7 @@ impl Inner {
         self.counts.copy_within(at + 1..len, at);
         self.bytes.copy_within(at + 1..len, at);
         self.holds.copy_within(at + 1..len, at);
-        self.counts[len - 1] = Counts::default();
+        self.counts[len - 1] = KeyCounts::default();
         (self.children.remove(at), separator)
     }
 
@@ -206,9 +212,9 @@ impl Inner {
     pub(super) fn split_off(&mut self, at: usize) -> (Vec<u8>, Self) {
         let (middle, separators) = Arc::make_mut(&mut self.separators).split_at(at - 1);
         let children = self.children.split_off(at);
-        let mut counts = [Counts::default(); INNER_MAX];
+        let mut counts = [KeyCounts::default(); INNER_MAX];
         counts[..children.len()].copy_from_slice(&self.counts[at..at + children.len()]);
-        self.counts[at..].fill(Counts::default());
+        self.counts[at..].fill(KeyCounts::default());
         let (mut bytes, mut holds) = (self.bytes, self.holds);
         bytes.rotate_left(at);
         holds.rotate_left(at);

@@ -6,13 +6,13 @@
 //!
 //! The metadata is that of one version, or of two consecutive ones.
 
-use super::version::Metadata;
+use super::version::VersionMetadata;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 use std::cmp::Ordering;
 
 /// Packed rows in key order. A row has no metadata until its record is first evicted.
 #[derive(Clone, Default)]
-pub(crate) struct Rows {
+pub(crate) struct PackedRows {
     bytes: Vec<u8>,
     prefix_len: u32,
     len: u32,
@@ -28,18 +28,18 @@ pub(super) struct Row<'a> {
 
 impl Row<'_> {
     /// Returns the most recently set metadata.
-    pub(super) fn metadata(mut self) -> Metadata {
-        let first = Metadata::unpack(&Metadata::default(), &mut self.metadata);
+    pub(super) fn metadata(mut self) -> VersionMetadata {
+        let first = VersionMetadata::unpack(&VersionMetadata::default(), &mut self.metadata);
         if self.metadata.is_empty() {
             first
         } else {
-            Metadata::unpack(&first, &mut self.metadata)
+            VersionMetadata::unpack(&first, &mut self.metadata)
         }
     }
 
     /// Returns the retained metadata of the preceding version.
-    pub(super) fn kept_metadata(mut self) -> Metadata {
-        Metadata::unpack(&Metadata::default(), &mut self.metadata)
+    pub(super) fn kept_metadata(mut self) -> VersionMetadata {
+        VersionMetadata::unpack(&VersionMetadata::default(), &mut self.metadata)
     }
 }
 
@@ -65,7 +65,7 @@ impl<'a> Iterator for Iter<'a> {
     }
 }
 
-impl Rows {
+impl PackedRows {
     pub(crate) fn len(&self) -> usize {
         self.len as usize
     }
@@ -111,26 +111,30 @@ impl Rows {
     }
 
     /// Returns the most recently set metadata of a slot.
-    pub(super) fn metadata(&self, slot: usize) -> Metadata {
+    pub(super) fn metadata(&self, slot: usize) -> VersionMetadata {
         self.row(slot).metadata()
     }
 
     /// Returns the retained metadata of the slot's preceding version.
-    pub(super) fn kept_metadata(&self, slot: usize) -> Metadata {
+    pub(super) fn kept_metadata(&self, slot: usize) -> VersionMetadata {
         self.row(slot).kept_metadata()
     }
 
     /// Sets the metadata of each slot for which `new` returns a value. Slots whose bit is set in `keeping` also retain
     /// their previous metadata.
-    pub(super) fn set_metadata(&mut self, keeping: u64, mut new: impl FnMut(usize) -> Option<Metadata>) {
+    pub(super) fn set_metadata(
+        &mut self,
+        keeping: u64,
+        mut new: impl FnMut(usize) -> Option<VersionMetadata>,
+    ) {
         let (mut rows, mut packed) = (Self::with_prefix(self.prefix()), Vec::new());
         for (slot, mut row) in self.iter().enumerate() {
             if let Some(metadata) = new(slot) {
                 packed.clear();
-                let mut before = Metadata::default();
+                let mut before = VersionMetadata::default();
                 if keeping & 1 << slot != 0 {
                     before = self.metadata(slot);
-                    before.pack(&Metadata::default(), &mut packed);
+                    before.pack(&VersionMetadata::default(), &mut packed);
                 }
                 metadata.pack(&before, &mut packed);
                 row.metadata = &packed;
@@ -198,7 +202,7 @@ impl Rows {
         rows.fitted()
     }
 
-    /// Creates empty rows with a prefix. Call [`Rows::fitted`] after filling them.
+    /// Creates empty rows with a prefix. Call [`PackedRows::fitted`] after filling them.
     fn with_prefix(prefix: &[u8]) -> Self {
         const USUAL_BYTES: usize = 1024;
         let mut bytes = Vec::with_capacity(USUAL_BYTES);

@@ -2,13 +2,13 @@
 
 /// A fixed-capacity inline vector. Exceeding the capacity is a bug.
 #[derive(Clone)]
-pub(super) struct Slots<T, const N: usize> {
+pub(super) struct InlineVec<T, const N: usize> {
     /// The first `len` items are `Some`, and the rest are `None`.
     items: [Option<T>; N],
     len: usize,
 }
 
-impl<T, const N: usize> Slots<T, N> {
+impl<T, const N: usize> InlineVec<T, N> {
     pub(super) fn new() -> Self {
         Self {
             items: [const { None }; N],
@@ -79,7 +79,7 @@ impl<T, const N: usize> Slots<T, N> {
     }
 }
 
-impl<T, const N: usize> IntoIterator for Slots<T, N> {
+impl<T, const N: usize> IntoIterator for InlineVec<T, N> {
     type Item = T;
     type IntoIter = std::iter::Flatten<std::array::IntoIter<Option<T>, N>>;
 

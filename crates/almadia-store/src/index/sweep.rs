@@ -4,7 +4,7 @@
 
 use super::Index;
 use super::leaf::{LEAF_MAX, Leaf};
-use super::node::{INNER_MAX, Inner, Node};
+use super::node::{INNER_MAX, InnerNode, Node};
 use super::version::Version;
 use crate::record::{Position, Record};
 use almadia_command::Revision;
@@ -46,7 +46,7 @@ impl BitOr for SweepFlags {
 
 /// The parameters of a sweep.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Trim {
+pub(crate) struct SweepOptions {
     /// Selects the leaves to visit. With [`SweepFlags::VALUES`], the newest records are evicted too.
     pub(crate) visits: SweepFlags,
     /// Versions that are not visible at this revision or later are dropped.
@@ -55,7 +55,7 @@ pub(crate) struct Trim {
     pub(crate) evictable: Revision,
 }
 
-impl Trim {
+impl SweepOptions {
     pub(super) fn evicts_values(self) -> bool {
         self.visits.meets(SweepFlags::VALUES)
     }
@@ -98,7 +98,7 @@ impl Index {
     pub(crate) fn sweep(
         &mut self,
         from: &[u8],
-        trim: Trim,
+        trim: SweepOptions,
         effort_max: u64,
     ) -> (SweepStats, Option<Vec<u8>>) {
         let mut freed = SweepStats::default();
@@ -119,7 +119,7 @@ impl Index {
 fn sweep(
     node: &mut Node,
     from: &[u8],
-    trim: Trim,
+    trim: SweepOptions,
     effort_max: u64,
     freed: &mut SweepStats,
 ) -> Option<Vec<u8>> {
@@ -159,7 +159,7 @@ fn sweep(
 
 /// Merges each child that is at most a quarter full with a neighbour when both fit into one node. Otherwise the few keys left after
 /// deletions would stay spread over many nodes.
-fn merge_small(inner: &mut Inner, freed: &mut SweepStats) {
+fn merge_small(inner: &mut InnerNode, freed: &mut SweepStats) {
     for at in (0..inner.len()).rev() {
         if inner.counts_of(at).entries == 0 {
             inner.remove(at);

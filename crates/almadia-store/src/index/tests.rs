@@ -27,7 +27,7 @@ fn record(key: &[u8], main: i64, tombstone: bool) -> Record {
 
 /// Checks the invariants of every node.
 fn check(index: &Index) {
-    fn walk(node: &Node, low: Option<&[u8]>, high: Option<&[u8]>, root: bool) -> (Counts, usize) {
+    fn walk(node: &Node, low: Option<&[u8]>, high: Option<&[u8]>, root: bool) -> (KeyCounts, usize) {
         assert!(root || node.len() > 0, "only the root may be empty");
         let inner = match node {
             Node::Leaf(leaf) => {
@@ -39,7 +39,7 @@ fn check(index: &Index) {
                 assert!(keys.iter().all(inside), "keys lie between the separators");
                 let newest = (0..leaf.len()).map(|slot| leaf.newest(slot));
                 let live = newest.filter(|record| !record.is_tombstone()).count() as u64;
-                let counts = Counts {
+                let counts = KeyCounts {
                     entries: keys.len() as u64,
                     live,
                 };
@@ -49,7 +49,7 @@ fn check(index: &Index) {
             }
             Node::Inner(inner) => inner,
         };
-        let (mut sum, mut depth) = (Counts::default(), None);
+        let (mut sum, mut depth) = (KeyCounts::default(), None);
         for at in 0..inner.len() {
             let low = if at == 0 {
                 low
@@ -99,10 +99,10 @@ fn leaves(node: &Node) -> Vec<&Leaf> {
     }
 }
 
-fn entries(index: &Index) -> Forward<'_> {
-    index.forward(index.span(Bounds {
+fn entries(index: &Index) -> ForwardIter<'_> {
+    index.forward(index.span(KeyBounds {
         start: b"",
-        end: End::Open,
+        end: UpperBound::Open,
     }))
 }
 
@@ -146,7 +146,7 @@ fn compact_model(model: &mut Model, compacted: Revision) -> (u64, u64) {
 }
 
 /// Runs a sweep to completion. Returns the same values as [`compact_model`], and the number of steps.
-fn sweep(index: &mut Index, trim: Trim, effort: u64) -> ((u64, u64), usize) {
+fn sweep(index: &mut Index, trim: SweepOptions, effort: u64) -> ((u64, u64), usize) {
     let (mut dropped, mut pieces, mut from) = ((0, 0), 0, Some(Vec::new()));
     while let Some(key) = from {
         let (freed, next) = index.sweep(&key, trim, effort);
@@ -160,8 +160,8 @@ fn sweep(index: &mut Index, trim: Trim, effort: u64) -> ((u64, u64), usize) {
     (dropped, pieces)
 }
 
-fn compaction(revision: i64) -> Trim {
-    Trim {
+fn compaction(revision: i64) -> SweepOptions {
+    SweepOptions {
         visits: SweepFlags::HISTORY,
         compacted: Revision(revision),
         evictable: Revision(0),
@@ -173,7 +173,7 @@ fn evict(index: &mut Index, revision: i64, values: bool, effort: u64) {
     let visits = SweepFlags::SUPERSEDED | SweepFlags::VALUES.when(values);
     sweep(
         index,
-        Trim {
+        SweepOptions {
             visits,
             compacted: Revision(0),
             evictable: Revision(revision),
@@ -200,7 +200,7 @@ fn check_usage(index: &Index, model: &Model, prefix: &[u8]) {
     assert_eq!(index.usage(prefix), expected);
 }
 
-fn check_range(index: &Index, model: &Model, bounds: Bounds<'_>) {
+fn check_range(index: &Index, model: &Model, bounds: KeyBounds<'_>) {
     let inside: Vec<Record> = model
         .iter()
         .filter(|(key, _)| bounds.contains(key))
@@ -208,7 +208,7 @@ fn check_range(index: &Index, model: &Model, bounds: Bounds<'_>) {
         .collect();
     let live = inside.iter().filter(|record| !record.is_tombstone()).count() as u64;
     let (span, entries) = (index.span(bounds), inside.len() as u64);
-    assert_eq!(span.inside, Counts { entries, live });
+    assert_eq!(span.inside, KeyCounts { entries, live });
     let forward: Vec<Record> = index.forward(span).map(newest).collect();
     assert_eq!(forward, inside);
     let mut backward: Vec<Record> = index.backward(span).map(newest).collect();
@@ -318,8 +318,8 @@ proptest! {
             prop_assert_eq!(content(&index), model.clone());
             for (a, b) in &ranges {
                 let (start, end) = (name(*a), name(*b));
-                for end in [End::Only, End::Open, End::Before(&end), End::Before(&start)] {
-                    check_range(&index, &model, Bounds { start: &start, end });
+                for end in [UpperBound::Only, UpperBound::Open, UpperBound::Before(&end), UpperBound::Before(&start)] {
+                    check_range(&index, &model, KeyBounds { start: &start, end });
                 }
                 check_usage(&index, &model, &start[..15 + usize::from(*b) % 4]);
                 let found = index.get(&start).map(newest);

@@ -1,15 +1,15 @@
 //! Adds a version of a key.
 
 use super::leaf::{LEAF_MAX, Leaf};
-use super::node::{INNER_MAX, Inner, Node};
+use super::node::{INNER_MAX, InnerNode, Node};
 use super::separators::between;
 use super::sweep::SweepFlags;
-use super::{Counts, Index, UsageChange};
+use super::{Index, KeyCounts, UsageChange};
 use crate::record::Record;
 use triomphe::Arc;
 
 /// The result of adding a version.
-pub(crate) struct Upserted {
+pub(crate) struct UpsertResult {
     /// The new version.
     pub(crate) record: Record,
     /// The previous version, which may be a tombstone or a stub.
@@ -27,13 +27,17 @@ type Split = Option<(Vec<u8>, Node)>;
 
 impl Index {
     /// Adds a version of `key`. `make` receives the current version and must return a record for the same key.
-    pub(crate) fn upsert(&mut self, key: &[u8], make: impl FnOnce(Option<&Record>) -> Record) -> Upserted {
+    pub(crate) fn upsert(
+        &mut self,
+        key: &[u8],
+        make: impl FnOnce(Option<&Record>) -> Record,
+    ) -> UpsertResult {
         let (done, split) = upsert(&mut self.root, key, make);
         self.total = self.total + entries_after(&done) - entries_before(&done);
         self.bytes += done.bytes;
         self.record_bytes += done.record.memory_bytes();
         if let Some((separator, right)) = split {
-            let mut root = Inner::of(self.root.clone());
+            let mut root = InnerNode::of(self.root.clone());
             root.push(&separator, right);
             self.root = Node::Inner(Arc::new(root));
         }
@@ -41,25 +45,29 @@ impl Index {
     }
 }
 
-fn entries_before(done: &Upserted) -> Counts {
+fn entries_before(done: &UpsertResult) -> KeyCounts {
     let live = done
         .previous
         .as_ref()
         .is_some_and(|previous| !previous.is_tombstone());
-    Counts {
+    KeyCounts {
         entries: u64::from(done.previous.is_some()),
         live: u64::from(live),
     }
 }
 
-fn entries_after(done: &Upserted) -> Counts {
-    Counts {
+fn entries_after(done: &UpsertResult) -> KeyCounts {
+    KeyCounts {
         entries: 1,
         live: u64::from(!done.record.is_tombstone()),
     }
 }
 
-fn upsert(node: &mut Node, key: &[u8], make: impl FnOnce(Option<&Record>) -> Record) -> (Upserted, Split) {
+fn upsert(
+    node: &mut Node,
+    key: &[u8],
+    make: impl FnOnce(Option<&Record>) -> Record,
+) -> (UpsertResult, Split) {
     let inner = match node {
         Node::Leaf(leaf) => return upsert_in_leaf(Arc::make_mut(leaf), key, make),
         Node::Inner(inner) => Arc::make_mut(inner),
@@ -84,7 +92,7 @@ fn upsert_in_leaf(
     leaf: &mut Leaf,
     key: &[u8],
     make: impl FnOnce(Option<&Record>) -> Record,
-) -> (Upserted, Split) {
+) -> (UpsertResult, Split) {
     let found = leaf.find(key);
     let entry = found.ok().map(|slot| leaf.entry(slot));
     let previous = entry.map(|entry| entry.record(entry.newest()).into_owned());
@@ -97,7 +105,7 @@ fn upsert_in_leaf(
         Err(slot) if leaf.is_full() => right = Some(split_leaf(leaf, slot, record.clone(), &change)),
         Err(slot) => leaf.insert(slot, record.clone(), &change),
     }
-    let mut done = Upserted {
+    let mut done = UpsertResult {
         record,
         previous,
         change,
@@ -130,10 +138,10 @@ fn split_leaf(leaf: &mut Leaf, slot: usize, record: Record, change: &UsageChange
 }
 
 /// Splits a full inner node in two and adds `right` after the child at `at`.
-fn split_inner(inner: &mut Inner, at: usize, separator: &[u8], right: Node) -> (Vec<u8>, Node) {
+fn split_inner(inner: &mut InnerNode, at: usize, separator: &[u8], right: Node) -> (Vec<u8>, Node) {
     let middle = split_point(at + 1, INNER_MAX);
     if middle == INNER_MAX {
-        return (separator.to_vec(), Node::Inner(Arc::new(Inner::of(right))));
+        return (separator.to_vec(), Node::Inner(Arc::new(InnerNode::of(right))));
     }
     let (between, mut split) = inner.split_off(middle);
     if at >= middle {

@@ -89,7 +89,7 @@ impl Index {
 
     /// Passes the usage of the keys that start with `prefix` to `sink`.
     pub(crate) fn visit_usage(&self, prefix: &[u8], sink: &mut impl UsageSink) {
-        let mut walk = Walk {
+        let mut walk = UsageVisitor {
             prefix,
             sink,
             key: Vec::new(),
@@ -121,14 +121,14 @@ impl Index {
     }
 }
 
-struct Walk<'a, S> {
+struct UsageVisitor<'a, S> {
     prefix: &'a [u8],
     sink: &'a mut S,
     /// A buffer for the current key.
     key: Vec<u8>,
 }
 
-impl<S: UsageSink> Walk<'_, S> {
+impl<S: UsageSink> UsageVisitor<'_, S> {
     /// Visits a node whose keys are at least `low` and below `high`.
     fn node(&mut self, node: &Node, low: &[u8], high: Option<&[u8]>) {
         let inner = match node {

@@ -14,12 +14,12 @@ const FLAG_BITS: u32 = 3;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Version<'a> {
     Resident(&'a Record),
-    Evicted(Metadata),
+    Evicted(VersionMetadata),
 }
 
 /// A record without its key and value: enough to compare, count and overwrite it, and to find it on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Metadata {
+pub(crate) struct VersionMetadata {
     main: i64,
     create: i64,
     version: i64,
@@ -59,14 +59,14 @@ impl Version<'_> {
     pub(crate) fn live_bytes(&self, key_len: usize) -> u64 {
         let value_len = match self {
             Self::Resident(record) if !record.is_stub() => record.value().len() as u64,
-            Self::Resident(stub) => Metadata::of(stub).value_len(key_len),
+            Self::Resident(stub) => VersionMetadata::of(stub).value_len(key_len),
             Self::Evicted(metadata) => metadata.value_len(key_len),
         };
         key_len as u64 + value_len
     }
 }
 
-impl Metadata {
+impl VersionMetadata {
     pub(super) fn of(record: &Record) -> Self {
         let parts = record.parts();
         Self {
@@ -135,7 +135,7 @@ impl Metadata {
         }
     }
 
-    /// Decodes the output of [`Metadata::pack`] from the front of `bytes`.
+    /// Decodes the output of [`VersionMetadata::pack`] from the front of `bytes`.
     pub(super) fn unpack(before: &Self, bytes: &mut &[u8]) -> Self {
         let mut next = || decode_varint(bytes).expect("packed metadata never leaves memory");
         let main = before.main.wrapping_add(next().cast_signed());

@@ -1,6 +1,6 @@
 //! Formats journal events as single human-readable lines without secrets.
 
-use super::event::{Content, JournalEvent};
+use super::event::{EventContent, JournalEvent};
 use almadia_command::{AuthChangeKind, Author, Cause, ControlKind, LeaseId, Permission, Priority, Quota};
 use prost::Message;
 
@@ -8,17 +8,17 @@ impl JournalEvent {
     /// Describes the event, for example `grant role reader to user alice`. Control characters in names are escaped.
     pub fn description(&self) -> String {
         let text = match &self.content {
-            Content::Auth(change) => change.kind.as_ref().map(auth).unwrap_or_default(),
-            Content::Membership(change) => change.description.clone(),
-            Content::LeaseGrant(grant) => {
+            EventContent::Auth(change) => change.kind.as_ref().map(auth).unwrap_or_default(),
+            EventContent::Membership(change) => change.description.clone(),
+            EventContent::LeaseGrant(grant) => {
                 format!("grant lease {} with a TTL of {} s", LeaseId(grant.id), grant.ttl)
             }
-            Content::LeaseRevoke(id) if self.is_expiry() => format!("expire lease {}", LeaseId(*id)),
-            Content::LeaseRevoke(id) => format!("revoke lease {}", LeaseId(*id)),
-            Content::Compact(revision) => format!("compact the history up to revision {revision}"),
-            Content::Control(change) => change.kind.as_ref().map(control).unwrap_or_default(),
-            Content::Import(false) => "start an import from etcd".to_owned(),
-            Content::Import(true) => "finish an import from etcd".to_owned(),
+            EventContent::LeaseRevoke(id) if self.is_expiry() => format!("expire lease {}", LeaseId(*id)),
+            EventContent::LeaseRevoke(id) => format!("revoke lease {}", LeaseId(*id)),
+            EventContent::Compact(revision) => format!("compact the history up to revision {revision}"),
+            EventContent::Control(change) => change.kind.as_ref().map(control).unwrap_or_default(),
+            EventContent::Import(false) => "start an import from etcd".to_owned(),
+            EventContent::Import(true) => "finish an import from etcd".to_owned(),
         };
         let mut escaped = String::with_capacity(text.len());
         for character in text.chars() {

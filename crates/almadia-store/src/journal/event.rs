@@ -28,7 +28,7 @@ pub struct JournalEvent {
     pub made_revision: bool,
     /// The encoding of the whole event. It may contain password hashes and the token secret.
     pub payload: Bytes,
-    pub(super) content: Content,
+    pub(super) content: EventContent,
     index: LogIndex,
 }
 
@@ -65,17 +65,17 @@ struct WireEvent {
     provenance: Bytes,
     #[prost(bool, tag = "5")]
     made_revision: bool,
-    #[prost(oneof = "Content", tags = "6, 7, 8, 9, 10, 11, 12")]
-    content: Option<Content>,
+    #[prost(oneof = "EventContent", tags = "6, 7, 8, 9, 10, 11, 12")]
+    content: Option<EventContent>,
 }
 
 /// The change that an event records.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
-pub(crate) enum Content {
+pub(crate) enum EventContent {
     #[prost(message, tag = "6")]
     Auth(AuthChange),
     #[prost(message, tag = "7")]
-    Membership(Membership),
+    Membership(MembershipEvent),
     #[prost(message, tag = "8")]
     LeaseGrant(LeaseGrant),
     /// The ID of the lease.
@@ -93,14 +93,14 @@ pub(crate) enum Content {
 
 /// A membership change for one member, as described by the consensus layer.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Membership {
+pub(crate) struct MembershipEvent {
     #[prost(fixed64, tag = "1")]
     pub(crate) member: u64,
     #[prost(string, tag = "2")]
     pub(crate) description: String,
 }
 
-impl Content {
+impl EventContent {
     /// Returns the event for a successful command, if commands of this kind always produce one.
     pub(crate) fn of(kind: &Kind) -> Option<Self> {
         match kind {
@@ -164,27 +164,29 @@ impl JournalEvent {
         }
         (tables.applied.0, tables.revision) = (self.index, self.revision);
         let replayed = match &self.content {
-            Content::Auth(change) => auth::apply_change(tables, change).map(drop),
-            Content::Membership(_) => Ok(()),
-            Content::LeaseGrant(grant) => lease::apply_grant(tables, grant).map(drop),
-            Content::LeaseRevoke(id) => {
+            EventContent::Auth(change) => auth::apply_change(tables, change).map(drop),
+            EventContent::Membership(_) => Ok(()),
+            EventContent::LeaseGrant(grant) => lease::apply_grant(tables, grant).map(drop),
+            EventContent::LeaseRevoke(id) => {
                 let revoke = LeaseRevoke {
                     id: *id,
                     ..LeaseRevoke::default()
                 };
                 lease::apply_revoke(tables, Term(0), &revoke, &[]).map(drop)
             }
-            Content::Compact(revision) if *revision > self.revision.0 => Err(Refusal::FutureRevision),
-            Content::Compact(revision) => {
+            EventContent::Compact(revision) if *revision > self.revision.0 => Err(Refusal::FutureRevision),
+            EventContent::Compact(revision) => {
                 tables.compacted = tables.compacted.max(Revision(*revision));
                 Ok(())
             }
-            Content::Control(control) => {
+            EventContent::Control(control) => {
                 let mut time = Vec::new();
                 crate::provenance::encode(self.provenance.time_ms, &[], None, &mut time);
                 cluster::execute(tables, control, &time)
             }
-            Content::Import(_) => return Err("an import cannot be replayed; use a later snapshot".to_owned()),
+            EventContent::Import(_) => {
+                return Err("an import cannot be replayed; use a later snapshot".to_owned());
+            }
         };
         replayed.map_err(|refusal| refusal.to_string())?;
         if !tables.cluster.has_history() {
@@ -211,7 +213,7 @@ impl fmt::Debug for JournalEvent {
 
 impl View {
     /// Records an event for the last applied entry, if the cluster version supports the journal.
-    pub(crate) fn record_event(&mut self, content: Content, provenance: &[u8], made_revision: bool) {
+    pub(crate) fn record_event(&mut self, content: EventContent, provenance: &[u8], made_revision: bool) {
         if !self.cluster.has_history() {
             return;
         }

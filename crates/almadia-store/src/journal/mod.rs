@@ -6,10 +6,10 @@
 mod description;
 mod event;
 
-pub(crate) use event::{Content, Membership};
+pub(crate) use event::{EventContent, MembershipEvent};
 pub use event::{EventKind, JournalEvent};
 
-use crate::table::{Table, TableError};
+use crate::table::{MetadataTable, TableError};
 use crate::view::View;
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -25,20 +25,20 @@ const ROUTINE_BYTES_MAX: usize = 512 << 10;
 /// The newest events, numbered from 1 without gaps. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Journal {
-    rings: Arc<Rings>,
+    rings: Arc<JournalBuffers>,
 }
 
 #[derive(Clone, Default)]
-struct Rings {
-    audit: Ring,
-    routine: Ring,
+struct JournalBuffers {
+    audit: EventRingBuffer,
+    routine: EventRingBuffer,
     last: u64,
     /// The highest sequence number of a dropped event.
     dropped: u64,
 }
 
 #[derive(Clone, Default)]
-struct Ring {
+struct EventRingBuffer {
     /// The encoded events, keyed by sequence number.
     payloads: OrdMap<u64, Bytes>,
     bytes: usize,
@@ -110,7 +110,7 @@ struct WireJournal {
     events: Vec<Bytes>,
 }
 
-impl Table for Journal {
+impl MetadataTable for Journal {
     const SECTION: &'static str = "journal";
 
     fn encode(&self) -> Bytes {

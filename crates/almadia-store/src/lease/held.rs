@@ -5,7 +5,7 @@
 //! Keys are copied here, packed as in a leaf of the index. A reference to the record's bytes would keep an old value in memory after the
 //! key is put again, or would need an update here for each such put.
 
-use crate::index::Rows;
+use crate::index::PackedRows;
 use almadia_command::LeaseId;
 use imbl::OrdMap;
 use std::borrow::Borrow;
@@ -20,22 +20,22 @@ const CHUNK_KEYS_MAX: usize = if cfg!(test) { 3 } else { 64 };
 /// The attached keys of each non-empty lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LeaseKeys {
-    keys: OrdMap<LeaseId, HeldKeys>,
+    keys: OrdMap<LeaseId, AttachedKeys>,
 }
 
 /// The keys of one lease, in order.
 #[derive(Clone, Default)]
-pub(super) struct HeldKeys {
+pub(super) struct AttachedKeys {
     /// The keys below the first bound of `rest`; may be empty.
-    first: Arc<Chunk>,
+    first: Arc<KeyChunk>,
     /// The remaining chunks, keyed by lower bound. No chunk is empty.
-    rest: OrdMap<HeldKey, Arc<Chunk>>,
+    rest: OrdMap<HeldKey, Arc<KeyChunk>>,
     len: usize,
 }
 
 #[derive(Clone, Default)]
-struct Chunk {
-    rows: Rows,
+struct KeyChunk {
+    rows: PackedRows,
     /// An unpacked copy of the keys, created when a caller first borrows them.
     lent: OnceLock<Box<[HeldKey]>>,
 }
@@ -56,7 +56,7 @@ impl LeaseKeys {
     }
 
     pub(super) fn keys(&self, lease: LeaseId) -> impl Iterator<Item = &HeldKey> {
-        let chunks = self.keys.get(&lease).into_iter().flat_map(HeldKeys::chunks);
+        let chunks = self.keys.get(&lease).into_iter().flat_map(AttachedKeys::chunks);
         chunks.flat_map(|chunk| {
             let unpack = || chunk.rows.keys().map(|key| HeldKey::of(&key)).collect();
             chunk.lent.get_or_init(unpack).iter()
@@ -64,7 +64,7 @@ impl LeaseKeys {
     }
 
     pub(super) fn copies(&self, lease: LeaseId) -> impl Iterator<Item = Vec<u8>> {
-        self.keys.get(&lease).into_iter().flat_map(HeldKeys::iter)
+        self.keys.get(&lease).into_iter().flat_map(AttachedKeys::iter)
     }
 
     pub(super) fn first_from(&self, lease: LeaseId, from: &[u8]) -> Option<Vec<u8>> {
@@ -83,17 +83,17 @@ impl LeaseKeys {
         self.keys.get(&lease).map_or(0, |held| held.len)
     }
 
-    pub(super) fn take(&mut self, lease: LeaseId) -> HeldKeys {
+    pub(super) fn take(&mut self, lease: LeaseId) -> AttachedKeys {
         self.keys.remove(&lease).unwrap_or_default()
     }
 }
 
-impl HeldKeys {
+impl AttachedKeys {
     pub(super) fn iter(&self) -> impl Iterator<Item = Vec<u8>> {
         self.chunks().flat_map(|chunk| chunk.rows.keys())
     }
 
-    fn chunks(&self) -> impl Iterator<Item = &Arc<Chunk>> {
+    fn chunks(&self) -> impl Iterator<Item = &Arc<KeyChunk>> {
         std::iter::once(&self.first).chain(self.rest.values())
     }
 
@@ -109,7 +109,7 @@ impl HeldKeys {
                 CHUNK_KEYS_MAX / 2
             });
             let (bound, lent) = (HeldKey::of(&rows.key(0)), OnceLock::new());
-            self.rest.insert(bound, Arc::new(Chunk { rows, lent }));
+            self.rest.insert(bound, Arc::new(KeyChunk { rows, lent }));
         }
         self.len += 1;
     }
@@ -127,7 +127,7 @@ impl HeldKeys {
     }
 
     /// Returns a mutable reference to the chunk that `key` belongs in.
-    fn rows_for(&mut self, key: &[u8]) -> &mut Rows {
+    fn rows_for(&mut self, key: &[u8]) -> &mut PackedRows {
         let chunk = self
             .rest
             .get_prev_mut(key)
@@ -139,15 +139,15 @@ impl HeldKeys {
 }
 
 /// Compares the keys, regardless of how they are divided into chunks.
-impl PartialEq for HeldKeys {
+impl PartialEq for AttachedKeys {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
     }
 }
 
-impl Eq for HeldKeys {}
+impl Eq for AttachedKeys {}
 
-impl fmt::Debug for HeldKeys {
+impl fmt::Debug for AttachedKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set()
             .entries(self.iter().map(|key| HeldKey::of(&key)))

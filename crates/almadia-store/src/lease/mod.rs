@@ -10,12 +10,12 @@ mod tests;
 use crate::apply;
 use crate::outcome::{CommandResponse, Refusal};
 
-use crate::table::{Table, TableError};
+use crate::table::{MetadataTable, TableError};
 use crate::view::View;
 use almadia_command::{ImportedLease, LeaseCheckpoint, LeaseGrant, LeaseId, LeaseRevoke, LogIndex, Term};
 use bytes::Bytes;
 pub use held::HeldKey;
-use held::{HeldKeys, LeaseKeys};
+use held::{AttachedKeys, LeaseKeys};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use prost::Message;
@@ -210,7 +210,7 @@ impl LeaseTable {
     }
 
     /// Removes a lease and returns its keys.
-    fn end(&mut self, lease: LeaseId) -> Option<HeldKeys> {
+    fn end(&mut self, lease: LeaseId) -> Option<AttachedKeys> {
         self.leases.remove(&lease)?;
         Some(self.held.take(lease))
     }
@@ -293,7 +293,7 @@ struct WireLease {
     granted: u64,
 }
 
-impl Table for LeaseTable {
+impl MetadataTable for LeaseTable {
     const SECTION: &'static str = "leases";
 
     fn encode(&self) -> Bytes {

@@ -31,9 +31,9 @@ fn note(term: u64, id: i64, remaining_ms: i64) -> Command {
 }
 
 /// A test store that applies commands sequentially.
-struct Run(Store);
+struct LeaseFixture(Store);
 
-impl Run {
+impl LeaseFixture {
     fn of(commands: impl IntoIterator<Item = Command>) -> Self {
         let mut run = Self(Store::empty());
         for command in commands {
@@ -55,7 +55,7 @@ impl Run {
 
 #[test]
 fn changes_since_reports_only_lease_changes() {
-    let mut run = Run::of([grant(1, 10), grant(2, 20)]);
+    let mut run = LeaseFixture::of([grant(1, 10), grant(2, 20)]);
     let before = run.table();
     run.apply(&put("k", 1)).unwrap();
     let with_key = run.table();
@@ -95,7 +95,7 @@ fn changes_since_reports_only_lease_changes() {
 /// Lease timing reported by the leader of an earlier term has no effect.
 #[test]
 fn commands_from_stale_term_are_rejected() {
-    let mut run = Run::of([grant(1, 10), put("k", 1)]);
+    let mut run = LeaseFixture::of([grant(1, 10), put("k", 1)]);
     for term in [2, 4, 0] {
         assert_eq!(run.apply(&note(term, 1, 5)), Err(Refusal::StaleTerm));
     }
@@ -126,7 +126,7 @@ fn commands_from_stale_term_are_rejected() {
 /// The other leases in the checkpoint are still updated.
 #[test]
 fn checkpoint_skips_revoked_leases() {
-    let mut run = Run::of([grant(1, 10)]);
+    let mut run = LeaseFixture::of([grant(1, 10)]);
     let leases = [(9, 1), (1, 2)].map(|(id, remaining_ms)| LeaseRemaining {
         id,
         remaining_ms,
@@ -147,7 +147,7 @@ fn checkpoint_skips_revoked_leases() {
 /// The encoding must remain compatible with version 0.2.
 #[test]
 fn golden_bytes() {
-    let mut run = Run::of([grant(-2, 10), note(TERM.0, -2, 300)]);
+    let mut run = LeaseFixture::of([grant(-2, 10), note(TERM.0, -2, 300)]);
     let golden = [
         10, 16, 9, 254, 255, 255, 255, 255, 255, 255, 255, 16, 10, 24, 172, 2, 32, 1,
     ];
@@ -158,7 +158,7 @@ fn golden_bytes() {
 
 #[test]
 fn put_with_same_lease_leaves_table_unchanged() {
-    let mut run = Run::of([grant(1, 10), put("k", 1)]);
+    let mut run = LeaseFixture::of([grant(1, 10), put("k", 1)]);
     let before = run.table();
     run.apply(&put("k", 1)).unwrap();
     let after = run.table();
@@ -197,7 +197,7 @@ proptest! {
 /// A leader's command for an old lease must not affect a newly granted lease with the same ID.
 #[test]
 fn reused_id_identifies_a_new_lease() {
-    let mut run = Run::of([grant(7, 10)]);
+    let mut run = LeaseFixture::of([grant(7, 10)]);
     let granted = run.table().get(LeaseId(7)).unwrap().granted.0;
     let end = |granted, expired_in_term| {
         let revoke = LeaseRevoke {

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Records that were read from disk and borrowed by callers. A clone is empty.
 #[derive(Default)]
-pub(crate) struct Pinned {
+pub(crate) struct PinnedRecords {
     count: AtomicU64,
     root: Node,
 }
@@ -25,7 +25,7 @@ struct Node {
     children: OnceLock<Box<[Node; 2]>>,
 }
 
-impl Clone for Pinned {
+impl Clone for PinnedRecords {
     fn clone(&self) -> Self {
         Self::default()
     }

@@ -2,8 +2,8 @@
 //!
 //! An unreadable record results in [`Refusal::Corrupt`], never in wrong data.
 
-use crate::bounds::Bounds;
-use crate::disk::Cursor;
+use crate::bounds::KeyBounds;
+use crate::disk::RecordCursor;
 use crate::index::Version;
 use crate::outcome::{CommandResponse, Refusal, TxnResult};
 use crate::record::{Position, Record, end_of};
@@ -78,7 +78,7 @@ impl View {
         let is_quick = stubs.len() <= QUICK_RECORDS_MAX;
         let read = || {
             stubs.sort_unstable_by_key(|stub| stub.position());
-            let mut cursor = Cursor::new(&paged.segments, &paged.pager);
+            let mut cursor = RecordCursor::new(&paged.segments, &paged.pager);
             for stub in stubs {
                 *stub = cursor
                     .find(stub.position())
@@ -152,7 +152,7 @@ impl View {
         } else {
             resident.extend(
                 self.index
-                    .seen(Bounds::new(&[0], &[0]), Some(self.compacted))
+                    .seen(KeyBounds::new(&[0], &[0]), Some(self.compacted))
                     .filter(|record| record.mod_revision() <= last),
             );
             resident.sort_unstable_by_key(|record| record.position());
@@ -175,9 +175,9 @@ impl View {
         }
     }
 
-    fn cursor(&self) -> Option<Cursor<'_>> {
+    fn cursor(&self) -> Option<RecordCursor<'_>> {
         self.paged
             .as_ref()
-            .map(|paged| Cursor::new(&paged.segments, &paged.pager))
+            .map(|paged| RecordCursor::new(&paged.segments, &paged.pager))
     }
 }

@@ -8,11 +8,11 @@ mod load;
 mod pager;
 mod plan;
 
-pub(crate) use borrowed::Pinned;
+pub(crate) use borrowed::PinnedRecords;
 pub(crate) use pager::Pager;
 pub use plan::{MemoryPlan, MemoryShare};
 
-use crate::disk::Segments;
+use crate::disk::SegmentSet;
 use crate::view::View;
 use almadia_command::Revision;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ pub struct Memory {
 pub(crate) struct EvictedRecords {
     pub(crate) pager: Arc<Pager>,
     /// The segments that contain this view's evicted records. They stay open after the disk store replaces them.
-    pub(crate) segments: Arc<Segments>,
+    pub(crate) segments: Arc<SegmentSet>,
     /// The revision up to which the revision log must evict records. Never above the revision of `segments`.
     pub(crate) evict_to: Revision,
     /// Whether the current value of any key may have been evicted.

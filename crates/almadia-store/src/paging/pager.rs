@@ -1,7 +1,7 @@
 //! Shares the latest segments, cache and known corruption between disk store, store and views.
 
 use super::PagingBudget;
-use crate::disk::Segments;
+use crate::disk::SegmentSet;
 use crate::record::{Position, Record};
 use arc_swap::ArcSwap;
 use quick_cache::sync::{Cache, DefaultLifecycle};
@@ -22,15 +22,15 @@ const CACHE_ENTRY_BYTES: u64 = 96;
 pub(crate) struct Pager {
     pub(crate) paging: Arc<PagingBudget>,
     /// The segments of the newest manifest, published by the disk store and adopted by the store.
-    pub(crate) newest: ArcSwap<Segments>,
+    pub(crate) newest: ArcSwap<SegmentSet>,
     /// The compacted revision up to which all reclaimable disk space has been freed.
     pub(crate) reclaimed: AtomicI64,
-    cache: Cache<Position, Record, Weight, BuildHasherDefault<DefaultHasher>>,
-    repairs: Mutex<Repairs>,
+    cache: Cache<Position, Record, RecordWeighter, BuildHasherDefault<DefaultHasher>>,
+    repairs: Mutex<RepairState>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Repairs {
+pub(crate) struct RepairState {
     /// Generations of the segments in which a read failed.
     pub(crate) damaged: BTreeSet<u64>,
     /// Records from corrupt blocks, supplied by peers. Cleared when the repair is complete.
@@ -40,9 +40,9 @@ pub(crate) struct Repairs {
 }
 
 #[derive(Clone, Debug)]
-struct Weight;
+struct RecordWeighter;
 
-impl Weighter<Position, Record> for Weight {
+impl Weighter<Position, Record> for RecordWeighter {
     fn weight(&self, _: &Position, record: &Record) -> u64 {
         record.memory_bytes() + CACHE_ENTRY_BYTES
     }
@@ -57,7 +57,7 @@ impl Pager {
         let options = options.expect("the options are constants");
         let cache = Cache::with_options(
             options,
-            Weight,
+            RecordWeighter,
             BuildHasherDefault::new(),
             DefaultLifecycle::default(),
         );
@@ -70,7 +70,7 @@ impl Pager {
         })
     }
 
-    pub(crate) fn repairs(&self) -> MutexGuard<'_, Repairs> {
+    pub(crate) fn repairs(&self) -> MutexGuard<'_, RepairState> {
         self.repairs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

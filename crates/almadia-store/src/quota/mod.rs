@@ -11,7 +11,7 @@ mod tests;
 
 use crate::index::UsageChange;
 use crate::outcome::Refusal;
-use crate::table::{Table, TableError};
+use crate::table::{MetadataTable, TableError};
 use crate::view::View;
 use almadia_command::planted::Mutant;
 use almadia_command::{ClusterVersion, LogIndex, Priority, Quota};
@@ -28,7 +28,7 @@ pub(crate) use enforce::enforce;
 #[derive(Clone, Debug, Default)]
 pub struct QuotaTable {
     /// The rules, sorted by prefix, so that each follows the rules that enclose it.
-    rules: Arc<Vec<Rule>>,
+    rules: Arc<Vec<QuotaRule>>,
     /// The usage of each rule. Separate from the rules, so that a write copies little.
     used: Vector<QuotaUsage>,
     is_configured: bool,
@@ -49,7 +49,7 @@ pub struct QuotaStatus<'a> {
 }
 
 #[derive(Clone, Debug)]
-struct Rule {
+struct QuotaRule {
     quota: Quota,
     /// The position of the innermost rule that encloses this one.
     parent: Option<usize>,
@@ -143,7 +143,7 @@ impl QuotaTable {
     }
 
     /// Modifies the rules and recomputes their parents.
-    fn edit(&mut self, change: impl FnOnce(&mut Vec<Rule>)) {
+    fn edit(&mut self, change: impl FnOnce(&mut Vec<QuotaRule>)) {
         self.is_configured = true;
         let rules = Arc::make_mut(&mut self.rules);
         change(rules);
@@ -195,7 +195,7 @@ pub(crate) fn set(state: &mut View, quota: &Quota) -> Result<(), Refusal> {
             table.edit(|rules| {
                 rules.insert(
                     at,
-                    Rule {
+                    QuotaRule {
                         quota,
                         parent: None,
                         initial_bytes,
@@ -218,13 +218,13 @@ pub(crate) fn delete(state: &mut View, prefix: &[u8]) -> Result<(), Refusal> {
 }
 
 /// Returns the indices of the rules that apply to `key`, longest prefix first.
-fn covering<'a>(rules: &'a [Rule], key: &[u8]) -> impl Iterator<Item = usize> + use<'a> {
+fn covering<'a>(rules: &'a [QuotaRule], key: &[u8]) -> impl Iterator<Item = usize> + use<'a> {
     std::iter::successors(innermost(rules, key), |at| rules[*at].parent)
 }
 
 /// Finds the rule with the longest prefix of `key`. Any string that sorts between a key and its prefix shares that
 /// prefix, so the result is the last rule at or before `key`, or one of that rule's ancestors.
-fn innermost(rules: &[Rule], key: &[u8]) -> Option<usize> {
+fn innermost(rules: &[QuotaRule], key: &[u8]) -> Option<usize> {
     let last = rules
         .partition_point(|rule| rule.quota.prefix[..] <= *key)
         .checked_sub(1);
@@ -242,7 +242,7 @@ struct WireQuotas {
     initial_bytes: BTreeMap<u32, u64>,
 }
 
-impl Table for QuotaTable {
+impl MetadataTable for QuotaTable {
     const SECTION: &'static str = "quotas";
 
     fn encode(&self) -> Bytes {
@@ -267,7 +267,7 @@ impl Table for QuotaTable {
             used: wire.quotas.iter().map(|_| QuotaUsage::default()).collect(),
             ..Self::default()
         };
-        let unlinked = (0..).zip(wire.quotas).map(|(at, quota)| Rule {
+        let unlinked = (0..).zip(wire.quotas).map(|(at, quota)| QuotaRule {
             quota,
             parent: None,
             initial_bytes: wire.initial_bytes.get(&at).copied().unwrap_or(0),

@@ -48,7 +48,7 @@ impl View {
     /// Reports the largest prefixes. It visits only the leaves in which one prefix ends, but that may be all of them, so
     /// the call can take a second. Memory depends on the limit and the depth alone.
     pub fn usage_by_prefix(&self, query: UsageQuery<'_>) -> UsageReport {
-        let mut groups = Groups {
+        let mut groups = PrefixAggregator {
             query,
             total: Usage::default(),
             path: Vec::new(),
@@ -77,7 +77,7 @@ pub(super) fn segment_end(key: &[u8], start: usize, separator: u8) -> Option<usi
 }
 
 /// Aggregates usage by prefix. Keys arrive in order, so only the prefixes of the last key are still open.
-struct Groups<'a> {
+struct PrefixAggregator<'a> {
     query: UsageQuery<'a>,
     total: Usage,
     /// A buffer that starts with the innermost open prefix.
@@ -88,7 +88,7 @@ struct Groups<'a> {
     count: u64,
 }
 
-impl Groups<'_> {
+impl PrefixAggregator<'_> {
     /// Completes the innermost open prefix.
     fn close(&mut self) {
         let Some((len, before)) = self.open.pop() else {
@@ -108,7 +108,7 @@ impl Groups<'_> {
     }
 }
 
-impl UsageSink for Groups<'_> {
+impl UsageSink for PrefixAggregator<'_> {
     fn accepts_all(&self, common: &[u8]) -> bool {
         let next = |start, _| segment_end(common, start, self.query.separator);
         (0..self.query.depth)

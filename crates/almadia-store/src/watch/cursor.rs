@@ -4,8 +4,8 @@
 
 use super::WatchHub;
 use super::event::{Event, EventBatch, EventSize, load_previous};
-use super::history::{self, Selection};
-use super::parking::Ticket;
+use super::history::{self, WatchSelector};
+use super::parking::ParkedBatchHandle;
 use crate::outcome::Refusal;
 use crate::record::{Position, end_of};
 use crate::view::View;
@@ -19,14 +19,14 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct EventCursor {
     hub: WatchHub,
-    selection: Selection,
+    selection: WatchSelector,
     /// Every event before this position has been consumed.
     next: Position,
     /// The last revision that the cursor covers.
     last: Revision,
     /// The compacted revision at the time of the first previous-version lookup, if known.
     compacted: Option<Revision>,
-    buffer: Buffer,
+    buffer: EventBuffer,
     /// Index of the first unconsumed event in the buffer.
     at: usize,
     /// The buffer has every event from `next` up to this position.
@@ -36,22 +36,22 @@ pub struct EventCursor {
 }
 
 #[derive(Debug)]
-enum Buffer {
+enum EventBuffer {
     Empty,
     Held(Arc<EventBatch>),
-    Parked(Ticket),
+    Parked(ParkedBatchHandle),
 }
 
 impl EventCursor {
     /// Creates a cursor over the revisions `first..=last`, with an empty buffer.
-    pub(super) fn new(hub: WatchHub, selection: Selection, first: Revision, last: Revision) -> Self {
+    pub(super) fn new(hub: WatchHub, selection: WatchSelector, first: Revision, last: Revision) -> Self {
         Self {
             hub,
             selection,
             next: (first, 0),
             last,
             compacted: None,
-            buffer: Buffer::Empty,
+            buffer: EventBuffer::Empty,
             at: 0,
             buffer_end: (first, 0),
             has_lost_buffer: false,
@@ -93,7 +93,7 @@ impl EventCursor {
         self.unpark();
         let slice;
         let (events, end) = match &self.buffer {
-            Buffer::Held(event_batch) if from < self.buffer_end => {
+            EventBuffer::Held(event_batch) if from < self.buffer_end => {
                 let start = event_batch
                     .events
                     .partition_point(|event| event.record.position() < from);
@@ -118,7 +118,7 @@ impl EventCursor {
     /// when a record cannot be read.
     pub fn current(&mut self) -> Result<Option<&Event>, Refusal> {
         self.unpark();
-        if matches!(self.buffer, Buffer::Empty) && !self.is_finished() {
+        if matches!(self.buffer, EventBuffer::Empty) && !self.is_finished() {
             let view = self.view_from(self.next)?;
             let mut slice =
                 history::read_part(&view, &self.selection, self.next, self.last, self.has_lost_buffer)?;
@@ -126,8 +126,8 @@ impl EventCursor {
             self.fill(EventBatch::new(slice.events), slice.end);
         }
         Ok(match &self.buffer {
-            Buffer::Held(event_batch) => Some(&event_batch.events[self.at]),
-            Buffer::Empty | Buffer::Parked(_) => None,
+            EventBuffer::Held(event_batch) => Some(&event_batch.events[self.at]),
+            EventBuffer::Empty | EventBuffer::Parked(_) => None,
         })
     }
 
@@ -139,8 +139,8 @@ impl EventCursor {
 
     /// Allows the store to drop the buffered events under memory pressure. Call it before waiting for the client.
     pub fn park(&mut self) {
-        self.buffer = match std::mem::replace(&mut self.buffer, Buffer::Empty) {
-            Buffer::Held(event_batch) => Buffer::Parked(self.hub.park(event_batch)),
+        self.buffer = match std::mem::replace(&mut self.buffer, EventBuffer::Empty) {
+            EventBuffer::Held(event_batch) => EventBuffer::Parked(self.hub.park(event_batch)),
             other => other,
         };
     }
@@ -158,27 +158,27 @@ impl EventCursor {
     }
 
     fn unpark(&mut self) {
-        if matches!(self.buffer, Buffer::Parked(_))
-            && let Buffer::Parked(ticket) = std::mem::replace(&mut self.buffer, Buffer::Empty)
+        if matches!(self.buffer, EventBuffer::Parked(_))
+            && let EventBuffer::Parked(ticket) = std::mem::replace(&mut self.buffer, EventBuffer::Empty)
         {
-            self.buffer = ticket.redeem().map_or(Buffer::Empty, Buffer::Held);
-            self.has_lost_buffer |= matches!(self.buffer, Buffer::Empty);
+            self.buffer = ticket.redeem().map_or(EventBuffer::Empty, EventBuffer::Held);
+            self.has_lost_buffer |= matches!(self.buffer, EventBuffer::Empty);
         }
     }
 
     fn fill(&mut self, event_batch: Arc<EventBatch>, end: Position) {
-        (self.buffer, self.at, self.buffer_end) = (Buffer::Held(event_batch), 0, end);
+        (self.buffer, self.at, self.buffer_end) = (EventBuffer::Held(event_batch), 0, end);
         self.settle();
     }
 
     /// Moves `next` to the event at `at`; drops the buffer when it has none left.
     fn settle(&mut self) {
-        let Buffer::Held(event_batch) = &self.buffer else {
+        let EventBuffer::Held(event_batch) = &self.buffer else {
             unreachable!("only an event that is in memory is taken");
         };
         match event_batch.events.get(self.at) {
             Some(event) => self.next = event.record.position(),
-            None => (self.next, self.buffer) = (self.buffer_end, Buffer::Empty),
+            None => (self.next, self.buffer) = (self.buffer_end, EventBuffer::Empty),
         }
     }
 

@@ -56,7 +56,7 @@ impl SliceCost {
 
 /// The key range and event types that a watcher subscribes to.
 #[derive(Clone, Debug)]
-pub(super) struct Selection {
+pub(super) struct WatchSelector {
     pub(super) range: KeyRange,
     pub(super) wishes: WatchFilter,
 }
@@ -81,7 +81,7 @@ impl WatchFilter {
 
 /// A slice of history. Previous versions may be stubs.
 #[derive(Debug)]
-pub(super) struct Slice {
+pub(super) struct HistorySlice {
     pub(super) events: Vec<Event>,
     /// The position before which all events have been read.
     pub(super) end: Position,
@@ -89,9 +89,9 @@ pub(super) struct Slice {
 
 /// Reads the next slice starting at revision `from`, which must not be below the compacted revision. The slice ends at
 /// a revision boundary, unless a revision is too large.
-pub(super) fn read(view: &View, selection: &Selection, from: Revision) -> Result<Slice, Refusal> {
+pub(super) fn read(view: &View, selection: &WatchSelector, from: Revision) -> Result<HistorySlice, Refusal> {
     if from > view.revision {
-        return Ok(Slice {
+        return Ok(HistorySlice {
             events: Vec::new(),
             end: (from, 0),
         });
@@ -102,22 +102,22 @@ pub(super) fn read(view: &View, selection: &Selection, from: Revision) -> Result
 /// Reads the next slice from any position, up to revision `last`. It may end in the middle of a revision.
 pub(super) fn read_part(
     view: &View,
-    selection: &Selection,
+    selection: &WatchSelector,
     from: Position,
     last: Revision,
     is_brief: bool,
-) -> Result<Slice, Refusal> {
+) -> Result<HistorySlice, Refusal> {
     let effort_max = if is_brief { BRIEF_EFFORT } else { SLICE_EFFORT };
     scan(view, selection, from, last, effort_max)
 }
 
 fn scan(
     view: &View,
-    Selection { range, wishes }: &Selection,
+    WatchSelector { range, wishes }: &WatchSelector,
     from: Position,
     last: Revision,
     effort_max: SliceCost,
-) -> Result<Slice, Refusal> {
+) -> Result<HistorySlice, Refusal> {
     assert!(from.0 >= view.compacted, "compacted history is not read");
     let (mut events, mut effort, mut current) = (Vec::new(), SliceCost::default(), from.0);
     let (bounds, mut end) = (range.bounds(), end_of(last));
@@ -152,5 +152,5 @@ fn scan(
             events.push(event);
         }
     }
-    Ok(Slice { events, end })
+    Ok(HistorySlice { events, end })
 }

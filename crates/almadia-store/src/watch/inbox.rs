@@ -27,7 +27,7 @@ pub(super) const ALL_TOLD: Revision = Revision(i64::MAX);
 /// One stream's inbox.
 #[derive(Debug)]
 pub(super) struct Inbox {
-    state: Mutex<State>,
+    state: Mutex<InboxState>,
     /// The first revision that some watcher of the stream may not have received; written under the lock of the state.
     untold: AtomicI64,
 }
@@ -35,14 +35,14 @@ pub(super) struct Inbox {
 impl Default for Inbox {
     fn default() -> Self {
         Self {
-            state: Mutex::new(State::default()),
+            state: Mutex::new(InboxState::default()),
             untold: AtomicI64::new(ALL_TOLD.0),
         }
     }
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct InboxState {
     arrived: VecDeque<QueuedNotification>,
     /// Whether batches were queued at the last [`Inbox::shed_if_stalled`] and none has been dequeued since.
     is_stalled: bool,
@@ -81,7 +81,7 @@ pub(super) enum DequeueResult {
 }
 
 impl Inbox {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, InboxState> {
         self.state.lock().expect("no task panics while holding an inbox")
     }
 
@@ -211,7 +211,7 @@ impl Inbox {
     }
 }
 
-impl State {
+impl InboxState {
     fn miss(&mut self, watcher: u64, from: Revision) -> Option<Waker> {
         self.refused.insert(watcher);
         self.arrived.push_back(QueuedNotification::Missed(watcher, from));

@@ -1,6 +1,6 @@
 //! Defines an owned key range for watchers.
 
-use crate::bounds::{Bounds, End};
+use crate::bounds::{KeyBounds, UpperBound};
 use bytes::Bytes;
 
 /// A key or a range of keys, as in requests: an empty `range_end` means only the key, one zero byte means every key from `key` on, anything
@@ -32,10 +32,10 @@ impl KeyRange {
 
     /// Whether the range contains no key.
     pub fn is_empty(&self) -> bool {
-        matches!(self.bounds().end, End::Before(end) if end <= self.key())
+        matches!(self.bounds().end, UpperBound::Before(end) if end <= self.key())
     }
 
-    pub(crate) fn bounds(&self) -> Bounds<'_> {
-        Bounds::new(&self.key, &self.range_end)
+    pub(crate) fn bounds(&self) -> KeyBounds<'_> {
+        KeyBounds::new(&self.key, &self.range_end)
     }
 }

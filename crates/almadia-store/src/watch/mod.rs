@@ -30,14 +30,14 @@ pub use retention::Retention;
 pub use watches::{Delivery, Watch, WatchNotification, WatchSlot, Watches};
 
 use crate::paging::MemoryShare;
-use crate::store::Views;
+use crate::store::ViewHandle;
 use crate::view::View;
 use almadia_command::Revision;
 use event::EventBatch;
 use inbox::Inbox;
 use notifier::Notifier;
-use parking::{ParkedEvents, Ticket};
-use registry::{Follower, Registry};
+use parking::{ParkedBatchHandle, ParkedEvents};
+use registry::{LiveWatcher, WatcherRegistry};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -49,40 +49,40 @@ pub use self::WatchNotification as Told;
 /// Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct WatchHub {
-    shared: Arc<Shared>,
+    shared: Arc<HubState>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    views: Views,
-    registry: Mutex<Registry>,
+struct HubState {
+    views: ViewHandle,
+    registry: Mutex<WatcherRegistry>,
     notifier: Notifier,
     /// Number of live watchers. Publishing sends no notification while it is zero.
     live: AtomicUsize,
     is_closed: AtomicBool,
     /// The inboxes of all streams in creation order, used to compute the watch lag metric.
-    streams: Mutex<Streams>,
+    streams: Mutex<StreamRegistry>,
     /// Compaction keeps the records after this revision, because watchers still need them. Read by the store.
     held: Arc<AtomicI64>,
     parking: Arc<ParkedEvents>,
-    retentions: retention::Retentions,
+    retentions: retention::RetentionRegistry,
 }
 
 #[derive(Debug, Default)]
-struct Streams {
+struct StreamRegistry {
     next: u64,
     inboxes: BTreeMap<u64, Arc<Inbox>>,
 }
 
 /// The store's handle to the hub, used to signal published views and shutdown.
 #[derive(Debug)]
-pub(crate) struct Publisher {
+pub(crate) struct WatchPublisher {
     hub: WatchHub,
 }
 
-impl Publisher {
-    pub(crate) fn new(views: Views) -> Self {
-        let shared = Shared {
+impl WatchPublisher {
+    pub(crate) fn new(views: ViewHandle) -> Self {
+        let shared = HubState {
             views,
             registry: Mutex::default(),
             notifier: Notifier::default(),
@@ -91,7 +91,7 @@ impl Publisher {
             streams: Mutex::default(),
             held: Arc::new(AtomicI64::new(i64::MAX)),
             parking: Arc::default(),
-            retentions: retention::Retentions::default(),
+            retentions: retention::RetentionRegistry::default(),
         };
         let hub = WatchHub {
             shared: Arc::new(shared),
@@ -118,7 +118,7 @@ impl Publisher {
     }
 }
 
-impl Drop for Publisher {
+impl Drop for WatchPublisher {
     fn drop(&mut self) {
         let mut wake = Vec::new();
         self.hub.shared.is_closed.store(true, Ordering::SeqCst);
@@ -172,12 +172,12 @@ impl WatchHub {
         self.registry().followed(count_max)
     }
 
-    fn registry(&self) -> MutexGuard<'_, Registry> {
+    fn registry(&self) -> MutexGuard<'_, WatcherRegistry> {
         let registry = self.shared.registry.lock();
         registry.expect("no task panics while holding the registry")
     }
 
-    fn streams(&self) -> MutexGuard<'_, Streams> {
+    fn streams(&self) -> MutexGuard<'_, StreamRegistry> {
         let streams = self.shared.streams.lock();
         streams.expect("no task panics while holding the streams")
     }
@@ -200,7 +200,7 @@ impl WatchHub {
         self.shared.views.load()
     }
 
-    fn park(&self, event_batch: Arc<EventBatch>) -> Ticket {
+    fn park(&self, event_batch: Arc<EventBatch>) -> ParkedBatchHandle {
         let bytes_max = share_bytes(&self.view(), MemoryShare::WatchSlices);
         self.shared.parking.park(event_batch, bytes_max)
     }
@@ -233,10 +233,10 @@ impl WatchHub {
         self.registry().dispatched()
     }
 
-    /// Registers a watcher as live once it has received all events up to `upto`. See [`Registry::join`].
-    fn join(&self, range: &KeyRange, follower: Follower, upto: Revision) -> bool {
+    /// Registers a watcher as live once it has received all events up to `upto`. See [`WatcherRegistry::join`].
+    fn join(&self, range: &KeyRange, follower: LiveWatcher, upto: Revision) -> bool {
         let mut registry = self.registry();
-        // Before the view is loaded: see [`Publisher::published`].
+        // Before the view is loaded: see [`WatchPublisher::published`].
         self.shared.live.fetch_add(1, Ordering::SeqCst);
         fence(Ordering::SeqCst);
         let joined = registry.join(range, follower, upto, &self.view());
@@ -248,11 +248,11 @@ impl WatchHub {
         joined
     }
 
-    fn rejoin(&self, follower: &Follower, upto: Revision) -> bool {
+    fn rejoin(&self, follower: &LiveWatcher, upto: Revision) -> bool {
         self.registry().rejoin(follower, upto)
     }
 
-    fn leave<'a>(&self, watchers: impl Iterator<Item = (&'a KeyRange, Follower)>) {
+    fn leave<'a>(&self, watchers: impl Iterator<Item = (&'a KeyRange, LiveWatcher)>) {
         let mut registry = self.registry();
         for (range, follower) in watchers {
             registry.leave(range, &follower);
@@ -265,7 +265,7 @@ impl WatchHub {
     }
 
     /// Publishes the registry's counters for lock-free readers.
-    fn note(&self, registry: &Registry) {
+    fn note(&self, registry: &WatcherRegistry) {
         let live = registry.live();
         self.shared.live.store(live, Ordering::SeqCst);
         let held = if live == 0 {

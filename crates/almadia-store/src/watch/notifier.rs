@@ -7,17 +7,17 @@ use std::task::{Poll, Waker};
 
 /// Signals that there may be work. Notifications sent before the task runs are coalesced.
 #[derive(Default)]
-pub(super) struct Notifier(Mutex<State>);
+pub(super) struct Notifier(Mutex<NotifierState>);
 
 #[derive(Default)]
-struct State {
+struct NotifierState {
     is_rung: bool,
     is_removed: bool,
     sleeper: Option<Waker>,
 }
 
 impl Notifier {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, NotifierState> {
         self.0.lock().expect("no task panics while holding the notifier")
     }
 

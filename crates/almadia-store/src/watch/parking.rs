@@ -10,33 +10,33 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The parked events of all streams of a store.
 #[derive(Debug, Default)]
-pub(super) struct ParkedEvents(Mutex<State>);
+pub(super) struct ParkedEvents(Mutex<ParkedEventsState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct ParkedEventsState {
     /// Parked batches by ticket number, which is the arrival order. Numbers are nonzero and never reused.
-    parked: BTreeMap<u64, Parked>,
+    parked: BTreeMap<u64, ParkedBatch>,
     last_number: u64,
     bytes: u64,
 }
 
 /// A parked batch. Its memory is counted once, even if several streams parked it.
 #[derive(Debug)]
-struct Parked {
+struct ParkedBatch {
     event_batch: Arc<EventBatch>,
     tickets: usize,
 }
 
 /// A handle to a parked batch. The batch is freed when its last ticket is dropped.
 #[derive(Debug)]
-pub(super) struct Ticket {
+pub(super) struct ParkedBatchHandle {
     parking: Arc<ParkedEvents>,
     number: u64,
 }
 
 impl ParkedEvents {
     /// Parks `event_batch` and drops older batches to stay within `bytes_max`. The newest batch is always kept.
-    pub(super) fn park(self: &Arc<Self>, event_batch: Arc<EventBatch>, bytes_max: u64) -> Ticket {
+    pub(super) fn park(self: &Arc<Self>, event_batch: Arc<EventBatch>, bytes_max: u64) -> ParkedBatchHandle {
         let mut dropped = Vec::new();
         let mut state = self.state();
         let mut number = event_batch.ticket_number.load(Ordering::Relaxed);
@@ -55,13 +55,13 @@ impl ParkedEvents {
             }
             state.parked.insert(
                 number,
-                Parked {
+                ParkedBatch {
                     event_batch,
                     tickets: 1,
                 },
             );
         }
-        Ticket {
+        ParkedBatchHandle {
             parking: self.clone(),
             number,
         }
@@ -72,12 +72,12 @@ impl ParkedEvents {
         self.state().bytes
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ParkedEventsState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Ticket {
+impl ParkedBatchHandle {
     /// Returns the batch, unless it was dropped to free memory.
     pub(super) fn redeem(self) -> Option<Arc<EventBatch>> {
         let state = self.parking.state();
@@ -88,7 +88,7 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for ParkedBatchHandle {
     fn drop(&mut self) {
         let mut state = self.parking.state();
         let Some(parked) = state.parked.get_mut(&self.number) else {

@@ -5,13 +5,13 @@
 //! The depth is logarithmic in the number of ranges, regardless of which keys clients choose.
 
 use super::key_range::KeyRange;
-use crate::bounds::{Bounds, End};
+use crate::bounds::{KeyBounds, UpperBound};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// Maps key ranges to group numbers.
 #[derive(Debug, Default)]
-pub(super) struct Ranges {
+pub(super) struct WatchRangeIndex {
     singles: BTreeMap<Vec<u8>, usize>,
     root: Link,
 }
@@ -29,10 +29,10 @@ struct Node {
     right: Link,
 }
 
-impl Ranges {
+impl WatchRangeIndex {
     /// Returns the group number of exactly this range.
     pub(super) fn get(&self, range: &KeyRange) -> Option<usize> {
-        if range.bounds().end == End::Only {
+        if range.bounds().end == UpperBound::Only {
             return self.singles.get(range.key()).copied();
         }
         let mut next = self.root.as_deref();
@@ -48,7 +48,7 @@ impl Ranges {
 
     /// Adds a range that is not in the set yet.
     pub(super) fn insert(&mut self, range: &KeyRange, group: usize) {
-        if range.bounds().end == End::Only {
+        if range.bounds().end == UpperBound::Only {
             self.singles.insert(range.key().to_vec(), group);
             return;
         }
@@ -56,7 +56,7 @@ impl Ranges {
     }
 
     pub(super) fn remove(&mut self, range: &KeyRange) {
-        if range.bounds().end == End::Only {
+        if range.bounds().end == UpperBound::Only {
             self.singles.remove(range.key());
             return;
         }
@@ -104,18 +104,30 @@ fn containing(link: &Link, key: &[u8], found: &mut impl FnMut(usize)) {
 /// Whether a range ends after `key`.
 fn reaches(range: &KeyRange, key: &[u8]) -> bool {
     match range.bounds().end {
-        End::Only => key == range.key(),
-        End::Before(end) => key < end,
-        End::Open => true,
+        UpperBound::Only => key == range.key(),
+        UpperBound::Before(end) => key < end,
+        UpperBound::Open => true,
     }
 }
 
 fn ends_later(one: &KeyRange, other: &KeyRange) -> bool {
     match (one.bounds(), other.bounds()) {
-        (_, Bounds { end: End::Open, .. }) => false,
-        (Bounds { end: End::Open, .. }, _) => true,
+        (
+            _,
+            KeyBounds {
+                end: UpperBound::Open,
+                ..
+            },
+        ) => false,
+        (
+            KeyBounds {
+                end: UpperBound::Open,
+                ..
+            },
+            _,
+        ) => true,
         (one_bounds, other_bounds) => match (one_bounds.end, other_bounds.end) {
-            (End::Before(one_end), End::Before(other_end)) => one_end > other_end,
+            (UpperBound::Before(one_end), UpperBound::Before(other_end)) => one_end > other_end,
             _ => unreachable!("single keys are not in the tree"),
         },
     }
@@ -236,7 +248,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn depth_is_bounded(ranges: &Ranges, count: usize) {
+    fn depth_is_bounded(ranges: &WatchRangeIndex, count: usize) {
         let max = 2 * (usize::BITS - count.leading_zeros()) + 1;
         assert!(u32::from(height(&ranges.root)) <= max);
     }
@@ -249,7 +261,7 @@ mod tests {
         /// Lookups match a linear scan after any sequence of insertions and removals.
         #[test]
         fn lookup_matches_linear_scan(steps in proptest::collection::vec((small_key(), small_key(), any::<bool>()), 1..200)) {
-            let mut ranges = Ranges::default();
+            let mut ranges = WatchRangeIndex::default();
             let mut model: Vec<(KeyRange, usize)> = Vec::new();
             for (number, (key, end, add)) in steps.into_iter().enumerate() {
                 let range = KeyRange::new(&key, &end);
@@ -286,7 +298,7 @@ mod tests {
     /// Ascending inserts are the worst case for an unbalanced tree.
     #[test]
     fn ascending_inserts_keep_tree_balanced() {
-        let mut ranges = Ranges::default();
+        let mut ranges = WatchRangeIndex::default();
         for number in 0..5000u32 {
             ranges.insert(&KeyRange::new(&number.to_be_bytes(), &[255; 5]), number as usize);
         }

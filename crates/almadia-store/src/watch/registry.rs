@@ -7,7 +7,7 @@
 use super::event::{EVENT_OVERHEAD_BYTES, Event, EventBatch, previous};
 use super::inbox::Inbox;
 use super::key_range::KeyRange;
-use super::ranges::Ranges;
+use super::ranges::WatchRangeIndex;
 use crate::record::Record;
 use crate::view::View;
 use almadia_command::Revision;
@@ -28,25 +28,25 @@ const GROUP_EVENTS_MAX: usize = if cfg!(test) { 3 } else { 2 * TURN_RECORDS_MAX 
 
 /// The live watchers.
 #[derive(Debug, Default)]
-pub(super) struct Registry {
+pub(super) struct WatcherRegistry {
     /// The last revision dispatched to watchers. Undefined while no watcher is live.
     dispatched: Revision,
-    ranges: Ranges,
-    groups: Vec<Group>,
+    ranges: WatchRangeIndex,
+    groups: Vec<WatcherGroup>,
     /// Indices of unused groups.
     free: Vec<usize>,
     /// The position of each live watcher in its group. It is never iterated, because its order depends on addresses.
-    positions: BTreeMap<FollowerId, usize>,
+    positions: BTreeMap<LiveWatcherId, usize>,
     /// Number of events collected in this dispatch round across all groups.
     turn_events: usize,
-    /// Memory of the batches created since the last [`Registry::has_distributed`], counting each record once.
+    /// Memory of the batches created since the last [`WatcherRegistry::has_distributed`], counting each record once.
     distributed_bytes: u64,
 }
 
 /// All watchers of the same range.
 #[derive(Debug, Default)]
-struct Group {
-    followers: Vec<Follower>,
+struct WatcherGroup {
+    followers: Vec<LiveWatcher>,
     /// Number of watchers that requested previous versions.
     prev_wanted: usize,
     /// The events collected in this dispatch round.
@@ -57,22 +57,22 @@ struct Group {
 
 /// A live watcher.
 #[derive(Clone, Debug)]
-pub(super) struct Follower {
+pub(super) struct LiveWatcher {
     pub(super) inbox: Arc<Inbox>,
     pub(super) watcher: u64,
     pub(super) wants_prev: bool,
 }
 
 /// Identifies a watcher by its inbox address and its number within that inbox.
-type FollowerId = (usize, u64);
+type LiveWatcherId = (usize, u64);
 
-impl Follower {
-    fn id(&self) -> FollowerId {
+impl LiveWatcher {
+    fn id(&self) -> LiveWatcherId {
         (Arc::as_ptr(&self.inbox).addr(), self.watcher)
     }
 }
 
-impl Registry {
+impl WatcherRegistry {
     /// Returns the number of live watchers.
     pub(super) fn live(&self) -> usize {
         self.positions.len()
@@ -105,7 +105,13 @@ impl Registry {
 
     /// Registers a watcher for the events after `upto`. Returns false if some of them were already dispatched or are no
     /// longer in the log, in which case the watcher must catch up first.
-    pub(super) fn join(&mut self, range: &KeyRange, follower: Follower, upto: Revision, view: &View) -> bool {
+    pub(super) fn join(
+        &mut self,
+        range: &KeyRange,
+        follower: LiveWatcher,
+        upto: Revision,
+        view: &View,
+    ) -> bool {
         if self.positions.is_empty() {
             self.dispatched = upto.min(view.revision);
         }
@@ -124,7 +130,7 @@ impl Registry {
     }
 
     /// Re-registers a watcher that missed events and has caught up.
-    pub(super) fn rejoin(&mut self, follower: &Follower, upto: Revision) -> bool {
+    pub(super) fn rejoin(&mut self, follower: &LiveWatcher, upto: Revision) -> bool {
         let caught_up = self.dispatched <= upto;
         if caught_up {
             follower.inbox.readmit(follower.watcher);
@@ -136,7 +142,7 @@ impl Registry {
     ///
     /// # Panics
     /// Panics if the watcher is not live.
-    pub(super) fn leave(&mut self, range: &KeyRange, follower: &Follower) {
+    pub(super) fn leave(&mut self, range: &KeyRange, follower: &LiveWatcher) {
         let number = self.ranges.get(range).expect("a live watcher has a group");
         let group = &mut self.groups[number];
         let at = self.positions.remove(&follower.id());
@@ -150,14 +156,14 @@ impl Registry {
         group.prev_wanted -= usize::from(gone.wants_prev);
         if group.followers.is_empty() {
             self.ranges.remove(range);
-            self.groups[number] = Group::default();
+            self.groups[number] = WatcherGroup::default();
             self.free.push(number);
         }
     }
 
     fn add_group(&mut self, range: &KeyRange) -> usize {
         let number = self.free.pop().unwrap_or_else(|| {
-            self.groups.push(Group::default());
+            self.groups.push(WatcherGroup::default());
             self.groups.len() - 1
         });
         self.ranges.insert(range, number);

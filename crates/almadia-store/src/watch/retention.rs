@@ -3,7 +3,7 @@
 //! A reader that polls is always a little behind, so a compaction at the current revision would overtake it. The store
 //! has no clock: the reader ends the retention by calling [`Retention::expire`] periodically.
 
-use super::{Publisher, WatchHub};
+use super::{WatchHub, WatchPublisher};
 use crate::view::View;
 use almadia_command::Revision;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -27,7 +27,7 @@ struct RetainedView {
 
 /// The retention handles of all readers of one store.
 #[derive(Debug, Default)]
-pub(super) struct Retentions(Mutex<Vec<Weak<Retention>>>);
+pub(super) struct RetentionRegistry(Mutex<Vec<Weak<Retention>>>);
 
 impl Retention {
     /// The newest retained view in which `revision` is not compacted.
@@ -67,7 +67,7 @@ impl WatchHub {
     }
 }
 
-impl Publisher {
+impl WatchPublisher {
     /// Must be called before a compaction is applied to `state`.
     pub(crate) fn before_compaction(&self, state: &View) {
         let mut view = None;

@@ -98,7 +98,7 @@ struct WatcherExpectation {
 }
 
 /// A large response that the client has only partially read.
-struct Streaming {
+struct PartialResponse {
     slot: WatchSlot,
     revision: Revision,
     cursor: Box<EventCursor>,
@@ -106,7 +106,7 @@ struct Streaming {
     taken: Vec<Event>,
 }
 
-struct World {
+struct WatchFixture {
     /// The store that clients see.
     store: Store,
     /// Applies the same commands but never compacts, so it has every version.
@@ -114,11 +114,11 @@ struct World {
     commands: Vec<Command>,
     past: ChangeHistory,
     streams: Vec<Watches>,
-    streaming: [Option<Streaming>; STREAMS],
+    streaming: [Option<PartialResponse>; STREAMS],
     watchers: Vec<WatcherExpectation>,
 }
 
-impl World {
+impl WatchFixture {
     fn new() -> Self {
         let store = Store::empty();
         let hub = store.watches();
@@ -353,7 +353,7 @@ impl World {
                     next = cursor.measure(from, accept).expect("nothing was compacted since");
                 }
                 cursor.park();
-                self.streaming[stream] = Some(Streaming {
+                self.streaming[stream] = Some(PartialResponse {
                     slot,
                     revision,
                     cursor,
@@ -468,7 +468,7 @@ proptest! {
     /// The watch guarantees hold for any order of steps, and no watcher stays registered after its stream ends.
     #[test]
     fn watch_events_match_model(steps in proptest::collection::vec(step(), 1..120)) {
-        let mut world = World::new();
+        let mut world = WatchFixture::new();
         for step in steps {
             world.take(step);
             world.check_lag();
@@ -486,7 +486,7 @@ proptest! {
 /// A watch from the compacted revision on receives that revision's changes, deletes included.
 #[test]
 fn watch_can_start_at_compacted_revision() {
-    let mut world = World::new();
+    let mut world = WatchFixture::new();
     world.apply(Kind::Put(put(0, 1)));
     world.take(Step::Delete(0, 1));
     world.apply(Kind::Put(put(1, 1)));
@@ -514,7 +514,7 @@ fn watch_can_start_at_compacted_revision() {
 /// An unread stream also does not delay other streams.
 #[test]
 fn unread_stream_uses_bounded_memory() {
-    let mut world = World::new();
+    let mut world = WatchFixture::new();
     for stream in [0, 1] {
         world.watch(stream, 0, 4, 0, false);
     }
@@ -542,7 +542,7 @@ fn unread_stream_uses_bounded_memory() {
 /// A stream that consumes each event immediately has no lag, even if its inbox is never empty.
 #[test]
 fn busy_stream_reports_no_lag() {
-    let mut world = World::new();
+    let mut world = WatchFixture::new();
     for stream in [0, 1] {
         world.watch(stream, 0, 4, 0, false);
     }
@@ -560,7 +560,7 @@ fn busy_stream_reports_no_lag() {
 /// After its history is compacted, a slow stream receives an error, and never silently skips events.
 #[test]
 fn slow_stream_receives_compacted_error() {
-    let mut world = World::new();
+    let mut world = WatchFixture::new();
     world.watch(0, 0, 4, 0, false);
     for number in 0..100 {
         world.apply(Kind::Put(put(0, number)));
@@ -579,7 +579,7 @@ fn slow_stream_receives_compacted_error() {
 /// Watchers that are up to date still receive a put that is followed by a compaction in the same batch.
 #[test]
 fn compaction_does_not_cancel_synced_watchers() {
-    let mut world = World::new();
+    let mut world = WatchFixture::new();
     world.watch(0, 0, 4, 0, false);
     for number in 0..4 {
         world.apply(Kind::Put(put(0, number)));
@@ -600,7 +600,7 @@ fn compaction_does_not_cancel_synced_watchers() {
 /// A stalled stream's inbox is dropped even if it is not full, and no events are lost.
 #[test]
 fn stalled_stream_releases_records() {
-    let mut world = World::new();
+    let mut world = WatchFixture::new();
     world.watch(0, 0, 0, 0, false);
     world.watch(1, 1, 0, 0, false);
     for number in 0..20 {
@@ -621,7 +621,7 @@ fn stalled_stream_releases_records() {
 /// A large response whose events were dropped and then compacted fails instead of skipping them.
 #[test]
 fn large_response_fails_if_its_events_are_compacted() {
-    let mut world = World::new();
+    let mut world = WatchFixture::new();
     (0..5).for_each(|number| world.apply(Kind::Put(put(number, 0))));
     world.store.publish();
     world.watch(0, 0, 5, 0, true);

@@ -3,10 +3,10 @@
 use super::WatchHub;
 use super::cursor::EventCursor;
 use super::event::{Event, EventBatch, Events, drop_compacted_previous, load_previous};
-use super::history::{self, LOADED_BYTES_MAX, Selection, WatchFilter};
+use super::history::{self, LOADED_BYTES_MAX, WatchFilter, WatchSelector};
 use super::inbox::{ALL_TOLD, DequeueResult, Inbox, QueuedNotification};
 use super::key_range::KeyRange;
-use super::registry::Follower;
+use super::registry::LiveWatcher;
 use crate::record::{Record, end_of};
 use almadia_command::Revision;
 use almadia_command::planted::{Bug, planted};
@@ -121,16 +121,16 @@ pub struct Watches {
 
 #[derive(Debug)]
 struct Watcher {
-    selection: Selection,
+    selection: WatchSelector,
     /// The requested start revision, or 0. As in etcd, no progress is reported until the store reaches it.
     start: Revision,
     /// The first revision that the watcher has not received.
     next: Revision,
-    state: State,
+    state: WatcherState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum WatcherState {
     /// Catching up from the revision log, and not yet registered with the hub.
     New,
     /// Receives new events from the hub.
@@ -176,7 +176,7 @@ impl Watches {
         self.next_number += 1;
         let now = self.hub.view().revision();
         let watcher = Watcher {
-            selection: Selection {
+            selection: WatchSelector {
                 range: watch.range,
                 wishes: WatchFilter {
                     puts: watch.puts,
@@ -190,7 +190,7 @@ impl Watches {
                 .filter(|from| *from <= now || !planted(Bug::WatchFuture))
                 .unwrap_or(Revision(now.0 + 1))
                 .max(Revision(1)),
-            state: State::New,
+            state: WatcherState::New,
         };
         let is_at_the_present = watcher.next > now;
         let next = watcher.next;
@@ -244,7 +244,7 @@ impl Watches {
     /// requires at least one.
     fn have_reached(&self, number: Option<u64>, revision: Revision) -> bool {
         let has_reached = |watcher: &Watcher| {
-            watcher.state == State::Live
+            watcher.state == WatcherState::Live
                 && watcher.start <= revision
                 && watcher.next.0 <= revision.0.saturating_add(1)
         };
@@ -338,12 +338,12 @@ impl Watches {
             QueuedNotification::Batch(number, event_batch, _) => self.open_batch(number, event_batch),
             QueuedNotification::Missed(number, from) => {
                 let watcher = self.watchers.get_mut(&number);
-                let Some(watcher) = watcher.filter(|watcher| watcher.state != State::Ended) else {
+                let Some(watcher) = watcher.filter(|watcher| watcher.state != WatcherState::Ended) else {
                     self.inbox.readmit(number);
                     return None;
                 };
                 watcher.next = watcher.next.max(from);
-                watcher.state = State::Missed;
+                watcher.state = WatcherState::Missed;
                 let next = watcher.next;
                 self.fall_behind(number, next);
                 None
@@ -367,7 +367,7 @@ impl Watches {
     /// Selects a watcher's events from a batch, and loads their previous versions unless that takes too much memory.
     fn open_batch(&mut self, number: u64, event_batch: Arc<EventBatch>) -> Option<Delivery> {
         let watcher = self.watchers.get_mut(&number);
-        let watcher = watcher.filter(|watcher| watcher.state != State::Ended)?;
+        let watcher = watcher.filter(|watcher| watcher.state != WatcherState::Ended)?;
         let (from, wishes) = (watcher.next, watcher.selection.wishes);
         let last = event_batch.events.last()?.record.mod_revision();
         watcher.next = from.max(Revision(last.0 + 1));
@@ -464,7 +464,7 @@ impl Watches {
         let last = Revision(revision.0 - i64::from(sub == 0));
         watcher.next = Revision(last.0.saturating_add(1));
         if last >= view.revision() {
-            if planted(Bug::WatchStaysBehind) && watcher.state == State::Missed {
+            if planted(Bug::WatchStaysBehind) && watcher.state == WatcherState::Missed {
                 self.behind.remove(&number);
             } else {
                 self.try_to_join(number);
@@ -489,19 +489,19 @@ impl Watches {
         };
         let upto = Revision(watcher.next.0 - 1);
         let joined = match watcher.state {
-            State::New => self.hub.join(&watcher.selection.range, follower, upto),
-            State::Missed => self.hub.rejoin(&follower, upto),
-            State::Live | State::Ended => unreachable!("only watchers that are behind join"),
+            WatcherState::New => self.hub.join(&watcher.selection.range, follower, upto),
+            WatcherState::Missed => self.hub.rejoin(&follower, upto),
+            WatcherState::Live | WatcherState::Ended => unreachable!("only watchers that are behind join"),
         };
         if joined {
-            watcher.state = State::Live;
+            watcher.state = WatcherState::Live;
             self.behind.remove(&number);
         }
     }
 
-    fn follower(&self, number: u64) -> Follower {
+    fn follower(&self, number: u64) -> LiveWatcher {
         let watcher = self.watchers.get(&number);
-        Follower {
+        LiveWatcher {
             inbox: self.inbox.clone(),
             watcher: number,
             wants_prev: watcher.is_some_and(|watcher| watcher.selection.wishes.prev),
@@ -512,7 +512,7 @@ impl Watches {
         self.behind.remove(&number);
         if let Some(mut watcher) = self.watchers.remove(&number) {
             self.leave(number, &watcher);
-            watcher.state = State::Ended;
+            watcher.state = WatcherState::Ended;
             self.watchers.insert(number, watcher);
         }
         Delivery::Whole(WatchNotification::Compacted {
@@ -522,8 +522,8 @@ impl Watches {
     }
 
     fn leave(&self, number: u64, watcher: &Watcher) {
-        if matches!(watcher.state, State::Live | State::Missed) {
-            let follower = Follower {
+        if matches!(watcher.state, WatcherState::Live | WatcherState::Missed) {
+            let follower = LiveWatcher {
                 inbox: self.inbox.clone(),
                 watcher: number,
                 wants_prev: watcher.selection.wishes.prev,
@@ -545,9 +545,9 @@ fn streamed(number: u64, cursor: EventCursor, revision: Revision) -> Delivery {
 impl Drop for Watches {
     fn drop(&mut self) {
         let followers = self.watchers.iter().filter_map(|(number, watcher)| {
-            let follows = matches!(watcher.state, State::Live | State::Missed);
+            let follows = matches!(watcher.state, WatcherState::Live | WatcherState::Missed);
             follows.then(|| {
-                let follower = Follower {
+                let follower = LiveWatcher {
                     inbox: self.inbox.clone(),
                     watcher: *number,
                     wants_prev: watcher.selection.wishes.prev,

@@ -9,12 +9,12 @@ use almadia_command::{
 use almadia_store::{CommandResponse, NESTING_MAX, OpResult, Refusal, Store, TxnResult, View};
 use bytes::Bytes;
 
-struct Script {
+struct StoreFixture {
     store: Store,
     index: u64,
 }
 
-impl Script {
+impl StoreFixture {
     fn new() -> Self {
         Self {
             store: Store::empty(),
@@ -117,7 +117,7 @@ fn txn_rejects_put_that_reuses_key_it_deleted() {
                 ..put("k", "v")
             },
         ] {
-            let mut script = Script::new();
+            let mut script = StoreFixture::new();
             script.put("k", "old");
             script.put("l", "old");
             let mut last = OperationKind::Put(keep);
@@ -149,7 +149,7 @@ fn txn_rejects_put_that_reuses_key_it_deleted() {
 /// In etcd 3.5 this causes divergence: one member rejects the transaction while the others apply it.
 #[test]
 fn write_txn_with_unreadable_range_is_rejected_atomically() {
-    let mut script = Script::new();
+    let mut script = StoreFixture::new();
     (0..4).for_each(|_| script.put("k", "old"));
     script
         .apply(Kind::Compact(Compact {
@@ -203,7 +203,7 @@ fn headers(answer: &TxnResult) -> Vec<i64> {
 /// The header of a sub-response shows the revision before the transaction until an operation modifies a key.
 #[test]
 fn sub_response_revision_advances_at_first_write() {
-    let mut script = Script::new();
+    let mut script = StoreFixture::new();
     script.put("k", "v");
     let answer = script.txn(vec![
         OperationKind::Range(range("k", "")),
@@ -234,7 +234,7 @@ fn sub_response_revision_advances_at_first_write() {
 /// In a nested transaction, ranges see the outer transaction's writes but compares do not.
 #[test]
 fn nested_compares_see_state_before_txn() {
-    let mut script = Script::new();
+    let mut script = StoreFixture::new();
     let compare = Compare {
         key: bytes("k"),
         target: Some(CompareTarget::Version(0)),
@@ -260,7 +260,7 @@ fn nested_compares_see_state_before_txn() {
 
 #[test]
 fn no_op_command_does_not_advance_revision() {
-    let mut script = Script::new();
+    let mut script = StoreFixture::new();
     script.apply(Kind::DeleteRange(delete("a", "\0"))).unwrap();
     script
         .txn(vec![OperationKind::DeleteRange(delete("a", ""))])
@@ -289,7 +289,7 @@ fn no_op_command_does_not_advance_revision() {
 /// An open-ended range delete followed by a put in the same transaction executes both, which recreates the key.
 #[test]
 fn put_after_delete_in_txn_recreates_key() {
-    let mut script = Script::new();
+    let mut script = StoreFixture::new();
     script.put("k", "old");
     let operations = vec![
         OperationKind::DeleteRange(delete("k", "\0")),
@@ -345,7 +345,7 @@ fn range_rejects_unknown_sort_target() {
 /// Observed on etcd 3.5.30: without a sort order or filters, the limit is applied before sorting by a non-key target.
 #[test]
 fn limit_applies_before_sorting_without_sort_order() {
-    let mut script = Script::new();
+    let mut script = StoreFixture::new();
     ["d", "c", "b", "a"].iter().for_each(|key| script.put(key, ""));
     let view = script.store.publish();
     let by_mod = Range {
@@ -383,7 +383,7 @@ fn deeply_nested_txn_is_rejected() {
         let innermost = txn(vec![OperationKind::Put(put("k", "v"))]);
         (0..depth).fold(innermost, |inner, _| txn(vec![OperationKind::Txn(inner)]))
     };
-    let mut script = Script::new();
+    let mut script = StoreFixture::new();
     assert_eq!(
         script.apply(Kind::Txn(nested(NESTING_MAX + 1))),
         Err(Refusal::NestedTooDeeply)
@@ -395,7 +395,7 @@ fn deeply_nested_txn_is_rejected() {
 /// Compaction responds as in etcd, and permanently removes deleted keys.
 #[test]
 fn compaction_advances_oldest_readable_revision() {
-    let mut script = Script::new();
+    let mut script = StoreFixture::new();
     script.put("k", "1");
     script.apply(Kind::DeleteRange(delete("k", ""))).unwrap();
     script.put("k", "2");
@@ -432,7 +432,7 @@ fn compaction_advances_oldest_readable_revision() {
 /// The hash at a revision is stable across compactions and depends on the order of changes.
 #[test]
 fn hash_at_revision_is_stable() {
-    let mut script = Script::new();
+    let mut script = StoreFixture::new();
     let mut hashes = Vec::new();
     for number in 0..40 {
         script.put(&format!("k{}", number % 7), &format!("v{number}"));
@@ -484,7 +484,7 @@ fn hash_at_revision_is_stable() {
 #[test]
 fn compaction_hash_detects_diverged_members() {
     let sealed = |value: &str| {
-        let mut script = Script::new();
+        let mut script = StoreFixture::new();
         script.put("a", value);
         script.put("b", "same");
         script

@@ -25,11 +25,11 @@ pub enum MembershipRequest {
 
 /// The test double's state for the Cluster service.
 pub struct FakeMembership {
-    state: Mutex<State>,
+    state: Mutex<FakeMembershipState>,
 }
 
 #[derive(Default)]
-struct State {
+struct FakeMembershipState {
     members: Vec<ClusterMember>,
     asked: Vec<MembershipRequest>,
     refusal: Option<MemberChangeError>,
@@ -46,14 +46,14 @@ impl FakeMembership {
             member(MEMBER, "almadia-0", "127.0.0.1:2380", "127.0.0.1:2379"),
             member(MemberId(7), "almadia-1", "127.0.0.1:12380", "127.0.0.1:12379"),
         ];
-        let state = Mutex::new(State {
+        let state = Mutex::new(FakeMembershipState {
             members,
-            ..State::default()
+            ..FakeMembershipState::default()
         });
         Self { state }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, FakeMembershipState> {
         self.state.lock().unwrap()
     }
 

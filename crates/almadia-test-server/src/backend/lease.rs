@@ -14,7 +14,7 @@ const FIRST_DRAWN: i64 = 0x5b00;
 
 /// Lease renewal times and ID generation state.
 #[derive(Default)]
-pub struct Leases {
+pub struct FakeLeaseState {
     renewed: Mutex<BTreeMap<LeaseId, Instant>>,
     draws: AtomicI64,
 }

@@ -11,7 +11,7 @@ use almadia_command::{
 };
 use almadia_etcd::{AppliedCommand, Backend, Health, Identity, ProposeError, ReadError, Status};
 use almadia_member::{ClientId, SubmitError};
-use almadia_store::{Store, View, Views};
+use almadia_store::{Store, View, ViewHandle};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
@@ -47,9 +47,9 @@ pub struct BackendFaults {
 /// A fake member backed by an in-memory store.
 pub struct FakeBackend {
     store: Mutex<(Store, LogIndex)>,
-    views: Views,
+    views: ViewHandle,
     faults: watch::Sender<BackendFaults>,
-    leases: lease::Leases,
+    leases: lease::FakeLeaseState,
     /// The current cluster time, or 0 if it is unknown.
     time_ms: AtomicU64,
     /// The state of the Cluster service.
@@ -81,7 +81,7 @@ impl FakeBackend {
             store: Mutex::new((store, LogIndex(index))),
             views,
             faults: watch::Sender::new(BackendFaults::default()),
-            leases: lease::Leases::default(),
+            leases: lease::FakeLeaseState::default(),
             time_ms: AtomicU64::new(0),
             cluster: cluster::FakeMembership::new(),
             barriers: AtomicU64::new(0),

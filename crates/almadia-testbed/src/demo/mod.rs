@@ -10,7 +10,7 @@ use almadia_client::foreground::Foreground;
 use almadia_client::global::Output;
 use almadia_client::interrupt::{Interrupt, ReceivedSignal};
 use almadia_client::output::{print, tell};
-use screen::Screen;
+use screen::DemoPrinter;
 use serde_json::json;
 use show::{DemoResults, DemoRun};
 use std::path::PathBuf;
@@ -39,7 +39,7 @@ pub struct Flags {
 }
 
 /// The outcome of the demo.
-enum End {
+enum DemoOutcome {
     Passed,
     /// An error occurred or a check failed.
     Failed(String),
@@ -47,7 +47,7 @@ enum End {
     Stopped(ReceivedSignal),
 }
 
-impl End {
+impl DemoOutcome {
     /// Returns the exit code, which is 128 plus the signal number after a signal.
     fn exit_code(&self) -> u8 {
         match self {
@@ -87,29 +87,29 @@ async fn perform(flags: &Flags, output: Output) -> Result<ExitCode, String> {
     let directory = &plan.directory;
     let cluster =
         LocalCluster::new(plan.clone()).map_err(|error| format!("cannot find free ports: {error}"))?;
-    let mut show = DemoRun::new(Screen::new(output == Output::Json), cluster);
+    let mut show = DemoRun::new(DemoPrinter::new(output == Output::Json), cluster);
     show.screen.line(format!(
         "almadia demo: {} members on this machine, data and logs in {}",
         flags.members,
         directory.display()
     ));
     let end = tokio::select! {
-        result = show.run() => result.map_or_else(End::Failed, |()| End::Passed),
-        wish = interrupt.wait() => End::Stopped(wish),
+        result = show.run() => result.map_or_else(DemoOutcome::Failed, |()| DemoOutcome::Passed),
+        wish = interrupt.wait() => DemoOutcome::Stopped(wish),
     };
-    if let End::Failed(reason) = &end {
+    if let DemoOutcome::Failed(reason) = &end {
         show.report_failure(reason);
     }
     if output == Output::Json {
         print_json(&show.facts, end.reason(), show.cluster.client_urls());
     }
-    if flags.keep && matches!(end, End::Passed) {
+    if flags.keep && matches!(end, DemoOutcome::Passed) {
         show.hand_over(directory);
         return Ok(ExitCode::SUCCESS);
     }
     show.cluster.kill_all();
     // After a failure the data help to find the reason.
-    if flags.keep_data || matches!(end, End::Failed(_)) {
+    if flags.keep_data || matches!(end, DemoOutcome::Failed(_)) {
         show.screen
             .line(format!("data and logs are in {}", directory.display()));
     } else if let Err(error) = std::fs::remove_dir_all(directory) {
@@ -117,9 +117,9 @@ async fn perform(flags: &Flags, output: Output) -> Result<ExitCode, String> {
             .line(format!("cannot remove {}: {error}", directory.display()));
     }
     show.screen.line(match end {
-        End::Passed => "PASS: all checks succeeded",
-        End::Failed(_) => "FAIL",
-        End::Stopped(_) => "stopped: all members have been shut down",
+        DemoOutcome::Passed => "PASS: all checks succeeded",
+        DemoOutcome::Failed(_) => "FAIL",
+        DemoOutcome::Stopped(_) => "stopped: all members have been shut down",
     });
     Ok(ExitCode::from(end.exit_code()))
 }

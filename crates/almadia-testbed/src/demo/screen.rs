@@ -11,7 +11,7 @@ const RESET: &str = "\x1b[0m";
 const CLEAR_LINE: &str = "\r\x1b[2K";
 
 /// The output of the demo.
-pub struct Screen {
+pub struct DemoPrinter {
     /// Whether to print to standard error, because standard output is machine-readable.
     to_stderr: bool,
     is_terminal: bool,
@@ -19,7 +19,7 @@ pub struct Screen {
     progress_shown: bool,
 }
 
-impl Screen {
+impl DemoPrinter {
     /// Creates a printer for standard output, or for standard error if `to_stderr` is set.
     pub fn new(to_stderr: bool) -> Self {
         let is_terminal = if to_stderr {

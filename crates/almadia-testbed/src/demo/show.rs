@@ -2,7 +2,7 @@
 //!
 //! The demo stops at the first failed check.
 
-use super::screen::Screen;
+use super::screen::DemoPrinter;
 use crate::client::MemberClient;
 use crate::local::LocalCluster;
 use crate::remote::{Leader, RemoteCluster, agreed_leader, same_revision};
@@ -51,7 +51,7 @@ pub struct DemoResults {
 /// A running demo.
 pub struct DemoRun {
     /// The demo's output.
-    pub screen: Screen,
+    pub screen: DemoPrinter,
     /// The local cluster.
     pub cluster: LocalCluster,
     /// The results so far.
@@ -62,7 +62,7 @@ pub struct DemoRun {
 
 impl DemoRun {
     /// Creates a demo without starting it.
-    pub fn new(screen: Screen, cluster: LocalCluster) -> Self {
+    pub fn new(screen: DemoPrinter, cluster: LocalCluster) -> Self {
         let urls = cluster.client_urls();
         Self {
             members: RemoteCluster::at(&urls).expect("URLs of our own"),

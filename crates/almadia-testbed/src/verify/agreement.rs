@@ -6,7 +6,7 @@ use almadia_proto::almadia_v1::LogEntry;
 use tokio::task::JoinSet;
 
 use super::cluster::{PATIENCE, TestCluster};
-use super::lines::Line;
+use super::lines::ProgressLine;
 use super::reporter::Reporter;
 use super::writing::{WriteOutcome, WritePosition, put};
 
@@ -23,13 +23,13 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Commits three writes while a follower is isolated and three after it rejoins. Every member must have all six.
 pub async fn follower_cut(cluster: &mut TestCluster, reporter: &mut Reporter) -> Result<(), String> {
     cluster.lead(LEADER).await?;
-    reporter.says(Line::Cutting(cluster.members[FIRST].ordinal))?;
+    reporter.says(ProgressLine::Cutting(cluster.members[FIRST].ordinal))?;
     cluster.isolate(&[FIRST]).await?;
     let mut written = cluster.write_three(LEADER, "T5a").await?;
     for member in cluster.others(&[FIRST]) {
         good(cluster, reporter, member, &written).await?;
     }
-    reporter.says(Line::Healing(cluster.members[FIRST].ordinal))?;
+    reporter.says(ProgressLine::Healing(cluster.members[FIRST].ordinal))?;
     cluster.heal(&[FIRST]).await?;
     written.extend(cluster.write_three(LEADER, "T5b").await?);
     for member in cluster.others(&[]) {
@@ -45,7 +45,7 @@ async fn good(
     written: &[WritePosition],
 ) -> Result<(), String> {
     cluster.holds(member, written).await?;
-    reporter.says(Line::Good(cluster.members[member].ordinal))
+    reporter.says(ProgressLine::Good(cluster.members[member].ordinal))
 }
 
 /// Checks that three writes stay pending while all followers are isolated, then commit with three more after healing.
@@ -56,7 +56,7 @@ pub async fn no_agreement(cluster: &mut TestCluster, reporter: &mut Reporter) ->
     let connection = cluster.connect(LEADER).await?.connection();
     let followers = cluster.others(&[LEADER]);
     for member in &followers {
-        reporter.says(Line::Cutting(cluster.members[*member].ordinal))?;
+        reporter.says(ProgressLine::Cutting(cluster.members[*member].ordinal))?;
     }
     cluster.isolate(&followers).await?;
     let keys: Vec<String> = (1..=3)
@@ -68,7 +68,7 @@ pub async fn no_agreement(cluster: &mut TestCluster, reporter: &mut Reporter) ->
     }
     stay_unknown(&mut asked).await?;
     let pending = pending(cluster, before).await?;
-    reporter.says(Line::NotCommitted(cluster.members[LEADER].ordinal))?;
+    reporter.says(ProgressLine::NotCommitted(cluster.members[LEADER].ordinal))?;
     heal_in_turn(cluster, reporter, &followers, &pending).await?;
     for fate in asked.join_all().await {
         if let WriteOutcome::Refused(reason) = fate {
@@ -150,7 +150,7 @@ async fn heal_in_turn(
     let majority = cluster.members.len() / 2 + 1;
     let needed = majority - 1;
     for (count, member) in followers.iter().enumerate() {
-        reporter.says(Line::Healing(cluster.members[*member].ordinal))?;
+        reporter.says(ProgressLine::Healing(cluster.members[*member].ordinal))?;
         cluster.heal(&[*member]).await?;
         if count + 1 == needed {
             cluster.holds(LEADER, pending).await?;

@@ -10,7 +10,7 @@ use almadia_proto::etcdserverpb::DeleteRangeRequest;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 
 use super::hooks::Hook;
-use super::own::OwnMembers;
+use super::own::ManagedMembers;
 use crate::client::{MemberClient, after_prefix};
 use crate::remote::{Leader, RemoteCluster, Statuses, agreed_leader, retry};
 use almadia_client::check::ordinal_in;
@@ -50,7 +50,7 @@ pub struct TestMember {
 /// The cluster under test. Functions take a member's position in `members`.
 pub struct TestCluster {
     /// The local members that the suite manages, if any.
-    pub(super) own: Option<OwnMembers>,
+    pub(super) own: Option<ManagedMembers>,
     pub(super) client: Cluster,
     pub(super) members: Vec<TestMember>,
     isolated: BTreeSet<usize>,
@@ -70,12 +70,12 @@ impl TestCluster {
     }
 
     /// Creates a test cluster from local members that are not started yet.
-    pub fn of_own(own: OwnMembers) -> Result<Self, CommandError> {
+    pub fn of_own(own: ManagedMembers) -> Result<Self, CommandError> {
         let global = GlobalOptions::of(own.client_urls(), Duration::from_secs(5), TlsArguments::default());
         Ok(Self::new(Cluster::new(&global)?, Some(own)))
     }
 
-    fn new(client: Cluster, own: Option<OwnMembers>) -> Self {
+    fn new(client: Cluster, own: Option<ManagedMembers>) -> Self {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         let run = since.map_or(0, |since| since.as_millis());
         Self {

@@ -1,7 +1,7 @@
 //! Checks start, election and first writes: `TestPrimerasPruebas`.
 
 use super::cluster::TestCluster;
-use super::lines::Line;
+use super::lines::ProgressLine;
 use super::reporter::Reporter;
 use crate::remote::Leader;
 
@@ -22,7 +22,7 @@ async fn all_answer(cluster: &TestCluster) -> Result<(), String> {
 
 /// Checks that the term has exactly one leader and that all members agree on it.
 pub async fn first_leader(cluster: &mut TestCluster, reporter: &mut Reporter) -> Result<(), String> {
-    reporter.says(Line::LookingForLeader)?;
+    reporter.says(ProgressLine::LookingForLeader)?;
     let leader = cluster.leader().await?;
     let statuses = cluster.remote().statuses().await;
     let leads = |member: &usize| {
@@ -96,6 +96,6 @@ pub async fn three_operations(cluster: &mut TestCluster) -> Result<(), String> {
     Ok(())
 }
 
-fn line_of(cluster: &TestCluster, leader: Leader) -> Line {
-    Line::Leader(cluster.members[leader.ordinal].ordinal, leader.term)
+fn line_of(cluster: &TestCluster, leader: Leader) -> ProgressLine {
+    ProgressLine::Leader(cluster.members[leader.ordinal].ordinal, leader.term)
 }

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use super::cluster::{TestCluster, TestMember};
-use super::own::OwnMembers;
+use super::own::ManagedMembers;
 use almadia_client::fault::FaultInjection;
 use almadia_client::lock_command::RunningCommand;
 
@@ -122,7 +122,7 @@ impl Hooks {
 }
 
 /// Returns the members that the suite manages. Other members require hook commands.
-fn own(cluster: &mut TestCluster) -> Result<&mut OwnMembers, String> {
+fn own(cluster: &mut TestCluster) -> Result<&mut ManagedMembers, String> {
     let own = cluster.own.as_mut();
     own.ok_or_else(|| {
         "this test needs --local, or a command that injects the fault (see 'almadia verify --help')"

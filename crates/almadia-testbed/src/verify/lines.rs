@@ -6,7 +6,7 @@ use almadia_client::check::OutputLanguage;
 
 /// A test of the suite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Test {
+pub enum AcceptanceTest {
     /// All members start and respond.
     Start,
     /// Exactly one leader is elected.
@@ -33,7 +33,7 @@ pub enum Test {
     FullDisk,
 }
 
-impl Test {
+impl AcceptanceTest {
     /// The standard tests, in execution order.
     pub const ALL: [Self; 7] = [
         Self::Start,
@@ -96,7 +96,7 @@ impl Test {
 
 /// A progress line printed during a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Line {
+pub enum ProgressLine {
     /// The suite asks each member for the leader.
     LookingForLeader,
     /// The leader's ordinal and term.
@@ -111,7 +111,7 @@ pub enum Line {
     NotCommitted(u64),
 }
 
-impl Line {
+impl ProgressLine {
     /// Returns the text in the given language.
     pub fn text(self, language: OutputLanguage) -> String {
         match (language, self) {
@@ -143,13 +143,13 @@ mod tests {
     #[test]
     fn output_lines_are_stable() {
         for (line, text) in [
-            (Line::LookingForLeader, "Probando lider en curso"),
-            (Line::Leader(2, 17), "Lider: 2, mandato: 17"),
-            (Line::Cutting(0), "Desconecto a: 0"),
-            (Line::Healing(2), "Reconectando 2"),
-            (Line::Good(1), "BIEN: 1"),
+            (ProgressLine::LookingForLeader, "Probando lider en curso"),
+            (ProgressLine::Leader(2, 17), "Lider: 2, mandato: 17"),
+            (ProgressLine::Cutting(0), "Desconecto a: 0"),
+            (ProgressLine::Healing(2), "Reconectando 2"),
+            (ProgressLine::Good(1), "BIEN: 1"),
             (
-                Line::NotCommitted(1),
+                ProgressLine::NotCommitted(1),
                 "El nodo 1 no tiene todas las entradas comprometidas",
             ),
         ] {

@@ -12,7 +12,7 @@ const WRITERS: usize = 4;
 const REASONS_MAX: usize = 3;
 
 /// A group of running writers.
-pub struct Load {
+pub struct WriteLoad {
     writers: Writers,
     prefix: String,
 }
@@ -28,7 +28,7 @@ pub struct LoadStats {
     pub silence: Option<Duration>,
 }
 
-impl Load {
+impl WriteLoad {
     /// Starts the clients. Each uses all members except `spared`, starting with a different one.
     pub fn start(cluster: &TestCluster, name: &str, spared: Option<usize>) -> Self {
         let prefix = cluster.key(name);

@@ -22,8 +22,8 @@ use serde_json::{Value, json};
 
 use self::cluster::TestCluster;
 use self::hooks::{HookArguments, Hooks};
-use self::lines::Test;
-use self::own::OwnMembers;
+use self::lines::AcceptanceTest;
+use self::own::ManagedMembers;
 use self::prerequisites::cannot;
 use self::reporter::Reporter;
 use almadia_client::check::OutputLanguage;
@@ -69,7 +69,7 @@ pub struct VerifyArguments {
 
 /// The result of a test.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Outcome {
+enum TestOutcome {
     Passed,
     Failed(String),
     LeftOut(String),
@@ -77,7 +77,7 @@ enum Outcome {
 
 struct FinishedTest {
     name: &'static str,
-    outcome: Outcome,
+    outcome: TestOutcome,
     lines: Vec<String>,
     took_ms: u64,
 }
@@ -102,7 +102,7 @@ pub async fn run(
 }
 
 async fn verify(
-    chosen: &[Test],
+    chosen: &[AcceptanceTest],
     arguments: &VerifyArguments,
     cluster: &Cluster,
     reporter: &mut Reporter,
@@ -112,7 +112,7 @@ async fn verify(
     };
     let mut interrupt = Interrupt::new()?;
     let mut cluster = if arguments.local {
-        TestCluster::of_own(OwnMembers::plan()?)?
+        TestCluster::of_own(ManagedMembers::plan()?)?
     } else {
         TestCluster::open(cluster).await?
     };
@@ -123,19 +123,25 @@ async fn verify(
     };
     cluster.mend().await;
     cluster.sweep().await;
-    let failed = ended.is_err() || done.iter().any(|done| matches!(done.outcome, Outcome::Failed(_)));
+    let failed = ended.is_err()
+        || done
+            .iter()
+            .any(|done| matches!(done.outcome, TestOutcome::Failed(_)));
     if let Some(own) = cluster.own {
         own.clear(failed);
     }
     ended.map(|()| done)
 }
 
-fn choose(arguments: &VerifyArguments) -> Result<Vec<Test>, CommandError> {
-    let disruptive = Test::DISRUPTIVE.into_iter().filter(|_| arguments.disruptive);
-    let all: Vec<Test> = Test::ALL.into_iter().chain(disruptive).collect();
+fn choose(arguments: &VerifyArguments) -> Result<Vec<AcceptanceTest>, CommandError> {
+    let disruptive = AcceptanceTest::DISRUPTIVE
+        .into_iter()
+        .filter(|_| arguments.disruptive);
+    let all: Vec<AcceptanceTest> = AcceptanceTest::ALL.into_iter().chain(disruptive).collect();
     let only = &arguments.only;
-    let is_wanted = |test: &Test| only.is_empty() || only.iter().any(|text| test.name().contains(text));
-    let chosen: Vec<Test> = all.iter().copied().filter(is_wanted).collect();
+    let is_wanted =
+        |test: &AcceptanceTest| only.is_empty() || only.iter().any(|text| test.name().contains(text));
+    let chosen: Vec<AcceptanceTest> = all.iter().copied().filter(is_wanted).collect();
     if chosen.is_empty() {
         let names: Vec<&str> = all.iter().map(|test| test.name()).collect();
         return Err(CommandError::usage(format!(
@@ -147,7 +153,7 @@ fn choose(arguments: &VerifyArguments) -> Result<Vec<Test>, CommandError> {
 }
 
 async fn run_all(
-    chosen: &[Test],
+    chosen: &[AcceptanceTest],
     cluster: &mut TestCluster,
     reporter: &mut Reporter,
     hooks: &Hooks,
@@ -169,43 +175,43 @@ async fn run_all(
 }
 
 async fn run_one(
-    test: Test,
+    test: AcceptanceTest,
     cluster: &mut TestCluster,
     reporter: &mut Reporter,
     hooks: &Hooks,
-) -> Result<Outcome, CommandError> {
+) -> Result<TestOutcome, CommandError> {
     if let Some(reason) = cannot(test, cluster, hooks, reporter.language()) {
         reporter.left_out(test.name(), &reason)?;
-        return Ok(Outcome::LeftOut(reason));
+        return Ok(TestOutcome::LeftOut(reason));
     }
     reporter.opens(test.name())?;
     let ended = match test {
-        Test::Start => first::start(cluster).await,
-        Test::FirstLeader => first::first_leader(cluster, reporter).await,
-        Test::NewLeader => first::new_leader(cluster, reporter).await,
-        Test::ThreeOperations => first::three_operations(cluster).await,
-        Test::FollowerCut => agreement::follower_cut(cluster, reporter).await,
-        Test::NoAgreement => agreement::no_agreement(cluster, reporter).await,
-        Test::AtTheSameTime => agreement::at_the_same_time(cluster, reporter).await,
+        AcceptanceTest::Start => first::start(cluster).await,
+        AcceptanceTest::FirstLeader => first::first_leader(cluster, reporter).await,
+        AcceptanceTest::NewLeader => first::new_leader(cluster, reporter).await,
+        AcceptanceTest::ThreeOperations => first::three_operations(cluster).await,
+        AcceptanceTest::FollowerCut => agreement::follower_cut(cluster, reporter).await,
+        AcceptanceTest::NoAgreement => agreement::no_agreement(cluster, reporter).await,
+        AcceptanceTest::AtTheSameTime => agreement::at_the_same_time(cluster, reporter).await,
         disruptive => scenarios::run(disruptive, cluster, reporter, hooks).await,
     };
     match ended {
         Ok(()) => {
             reporter.passed(test.name())?;
-            Ok(Outcome::Passed)
+            Ok(TestOutcome::Passed)
         }
         Err(reason) => {
             reporter.failed(test.name(), &reason)?;
-            Ok(Outcome::Failed(reason))
+            Ok(TestOutcome::Failed(reason))
         }
     }
 }
 
 fn report(done: &[FinishedTest], reporter: &mut Reporter) -> Result<Report, CommandError> {
-    let count = |is: fn(&Outcome) -> bool| done.iter().filter(|done| is(&done.outcome)).count();
-    let failed = count(|outcome| matches!(outcome, Outcome::Failed(_)));
-    let left_out = count(|outcome| matches!(outcome, Outcome::LeftOut(_)));
-    let passed = count(|outcome| matches!(outcome, Outcome::Passed));
+    let count = |is: fn(&TestOutcome) -> bool| done.iter().filter(|done| is(&done.outcome)).count();
+    let failed = count(|outcome| matches!(outcome, TestOutcome::Failed(_)));
+    let left_out = count(|outcome| matches!(outcome, TestOutcome::LeftOut(_)));
+    let passed = count(|outcome| matches!(outcome, TestOutcome::Passed));
     // If no test ran, nothing is proved.
     let is_passed = failed == 0 && passed > 0;
     reporter.sums_up(passed, left_out, failed, is_passed)?;
@@ -219,9 +225,9 @@ fn report(done: &[FinishedTest], reporter: &mut Reporter) -> Result<Report, Comm
 
 fn json_of(done: &FinishedTest) -> Value {
     let (result, reason) = match &done.outcome {
-        Outcome::Passed => ("passed", None),
-        Outcome::Failed(reason) => ("failed", Some(reason)),
-        Outcome::LeftOut(reason) => ("left out", Some(reason)),
+        TestOutcome::Passed => ("passed", None),
+        TestOutcome::Failed(reason) => ("failed", Some(reason)),
+        TestOutcome::LeftOut(reason) => ("left out", Some(reason)),
     };
     json!({
         "name": done.name, "result": result, "reason": reason, "lines": done.lines, "took_ms": done.took_ms,

@@ -20,7 +20,7 @@ const MEMBERS_MAX: usize = 5;
 const STOP_MAX: Duration = Duration::from_secs(10);
 
 /// The local members that the suite manages, including their data and logs.
-pub struct OwnMembers {
+pub struct ManagedMembers {
     /// The member processes, including those used only for scaling up.
     cluster: LocalCluster,
     directory: PathBuf,
@@ -28,7 +28,7 @@ pub struct OwnMembers {
     size: usize,
 }
 
-impl OwnMembers {
+impl ManagedMembers {
     /// Allocates names, ports and a directory without starting any member.
     pub fn plan() -> Result<Self, CommandError> {
         let failed =

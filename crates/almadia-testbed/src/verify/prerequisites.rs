@@ -2,7 +2,7 @@
 
 use super::cluster::TestCluster;
 use super::hooks::Hooks;
-use super::lines::Test;
+use super::lines::AcceptanceTest;
 use super::small_disk::SmallDisk;
 use almadia_client::check::OutputLanguage;
 
@@ -10,7 +10,12 @@ use almadia_client::check::OutputLanguage;
 const SEATS_MIN: usize = 3;
 
 /// Returns the reason why the test cannot run against this cluster, if any.
-pub fn cannot(test: Test, cluster: &TestCluster, hooks: &Hooks, language: OutputLanguage) -> Option<String> {
+pub fn cannot(
+    test: AcceptanceTest,
+    cluster: &TestCluster,
+    hooks: &Hooks,
+    language: OutputLanguage,
+) -> Option<String> {
     let given = &hooks.arguments;
     let takes_away = test.cuts() || test.is_disruptive();
     if takes_away && cluster.members.len() < SEATS_MIN {
@@ -22,8 +27,8 @@ pub fn cannot(test: Test, cluster: &TestCluster, hooks: &Hooks, language: Output
         ));
     }
     match test {
-        Test::LeaderKilled if given.kill_command.is_some() || cluster.own.is_some() => None,
-        test if test.cuts() || test == Test::LeaderKilled => {
+        AcceptanceTest::LeaderKilled if given.kill_command.is_some() || cluster.own.is_some() => None,
+        test if test.cuts() || test == AcceptanceTest::LeaderKilled => {
             let (name, reason) = cluster.not_for_exercises()?;
             Some(pick(
                 language,
@@ -31,13 +36,13 @@ pub fn cannot(test: Test, cluster: &TestCluster, hooks: &Hooks, language: Output
                 format!("{name} allows no exercises: {reason}"),
             ))
         }
-        Test::LostDisk if given.wipe_command.is_none() && cluster.own.is_none() => {
+        AcceptanceTest::LostDisk if given.wipe_command.is_none() && cluster.own.is_none() => {
             Some(missing(language, "--wipe-command"))
         }
-        Test::Scale if given.scale_command.is_none() && cluster.own.is_none() => {
+        AcceptanceTest::Scale if given.scale_command.is_none() && cluster.own.is_none() => {
             Some(missing(language, "--scale-command"))
         }
-        Test::FullDisk if given.fill_command.is_none() && cluster.own.is_some() => {
+        AcceptanceTest::FullDisk if given.fill_command.is_none() && cluster.own.is_some() => {
             let reason = SmallDisk::new(&std::env::temp_dir()).err()?;
             Some(pick(
                 language,
@@ -45,7 +50,7 @@ pub fn cannot(test: Test, cluster: &TestCluster, hooks: &Hooks, language: Output
                 format!("no small disk can be made here: {reason}"),
             ))
         }
-        Test::FullDisk if given.fill_command.is_none() || given.free_command.is_none() => {
+        AcceptanceTest::FullDisk if given.fill_command.is_none() || given.free_command.is_none() => {
             Some(missing(language, "--fill-command, --free-command"))
         }
         _ => None,

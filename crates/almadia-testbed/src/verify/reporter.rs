@@ -1,6 +1,6 @@
 //! Prints test progress to standard output, or to standard error in JSON mode.
 
-use super::lines::Line;
+use super::lines::ProgressLine;
 use almadia_client::check::OutputLanguage;
 use almadia_client::error::CommandError;
 use almadia_client::global::Output;
@@ -42,7 +42,7 @@ impl Reporter {
     }
 
     /// Prints a predefined progress line.
-    pub fn says(&mut self, line: Line) -> Result<(), String> {
+    pub fn says(&mut self, line: ProgressLine) -> Result<(), String> {
         self.tells(line.text(self.language))
             .map_err(|error| error.to_string())
     }

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::cluster::TestCluster;
 use super::hooks::Hooks;
-use super::lines::Test;
-use super::load::Load;
+use super::lines::AcceptanceTest;
+use super::load::WriteLoad;
 use super::reporter::Reporter;
 use super::writing::{WriteOutcome, put};
 use crate::remote::Leader;
@@ -21,7 +21,7 @@ const SCALE_BY: usize = 2;
 
 /// Runs one fault scenario under load.
 pub async fn run(
-    test: Test,
+    test: AcceptanceTest,
     cluster: &mut TestCluster,
     reporter: &mut Reporter,
     hooks: &Hooks,
@@ -29,14 +29,18 @@ pub async fn run(
     let before = cluster.leader().await?;
     // A member with a full disk may reject writes with good reason.
     let follower = cluster.others(&[before.ordinal])[0];
-    let load = Load::start(cluster, test.key(), (test == Test::FullDisk).then_some(follower));
+    let load = WriteLoad::start(
+        cluster,
+        test.key(),
+        (test == AcceptanceTest::FullDisk).then_some(follower),
+    );
     let began = Instant::now();
     let told = match test {
-        Test::LeaderKilled => leader_killed(cluster, reporter, hooks, before).await,
-        Test::Partition => partition(cluster, reporter, before).await,
-        Test::LostDisk => lost_disk(cluster, reporter, hooks, follower).await,
-        Test::Scale => scale(cluster, reporter, hooks).await,
-        Test::FullDisk => full_disk(cluster, reporter, hooks, before, follower).await,
+        AcceptanceTest::LeaderKilled => leader_killed(cluster, reporter, hooks, before).await,
+        AcceptanceTest::Partition => partition(cluster, reporter, before).await,
+        AcceptanceTest::LostDisk => lost_disk(cluster, reporter, hooks, follower).await,
+        AcceptanceTest::Scale => scale(cluster, reporter, hooks).await,
+        AcceptanceTest::FullDisk => full_disk(cluster, reporter, hooks, before, follower).await,
         _ => unreachable!("the other tests run elsewhere"),
     };
     if told.is_ok() {

@@ -9,18 +9,18 @@ pub(crate) mod render;
 use std::num::NonZeroU64;
 use std::ops::ControlFlow;
 
-use almadia_archive::point::{self, Target};
+use almadia_archive::point::{self, RequestedPoint};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::{CommandError, EXIT_OK};
 use almadia_client::global::Output;
 use almadia_client::key_range::prefix_range;
-use almadia_client::output::{Reader, print_on, tell_line};
+use almadia_client::output::{StdoutState, print_on, tell_line};
 use almadia_proto::almadia_v1::{Author, EventKind, JournalEvent, RevisionChanges};
 use serde_json::Value;
 
 use crate::source::pager::is_rejected;
 use crate::source::selection::SelectionArguments;
-use crate::source::{Item, Query, Source, SourceArguments};
+use crate::source::{HistoryItem, HistoryQuery, HistorySource, SourceArguments};
 use object::ViewArguments;
 
 /// The arguments of `almadia history`.
@@ -88,10 +88,10 @@ pub(crate) async fn run(
     let keys = arguments.keys.range()?;
     let since = parse_time("--since", arguments.since.as_deref())?;
     let until = parse_time("--until", arguments.until.as_deref())?;
-    let source = Source::open(&arguments.source, cluster, arguments.timeline).await?;
+    let source = HistorySource::open(&arguments.source, cluster, arguments.timeline).await?;
     let now_ms = source.now_ms().await?;
     let has_asked_for_events = arguments.events || arguments.all_events;
-    let query = Query {
+    let query = HistoryQuery {
         events: has_asked_for_events || keys.is_none(),
         keys: keys.or_else(|| (!has_asked_for_events).then(|| prefix_range(b""))),
         first_revision: arguments.from_revision.unwrap_or(0),
@@ -102,7 +102,7 @@ pub(crate) async fn run(
         previous: arguments.values,
     };
     check_order(&query)?;
-    let mut printer = Printer {
+    let mut printer = ChangePrinter {
         arguments,
         query: &query,
         output,
@@ -117,7 +117,7 @@ pub(crate) async fn run(
                 && is_rejected(&error, "permission denied") =>
         {
             tell_line("almadia: changes to users, roles and membership are shown only to root");
-            let keys_only = Query {
+            let keys_only = HistoryQuery {
                 events: false,
                 ..query.clone()
             };
@@ -133,13 +133,13 @@ pub(crate) async fn run(
     Ok(EXIT_OK)
 }
 
-pub(crate) fn parse_time(flag: &str, text: Option<&str>) -> Result<Option<Target>, CommandError> {
+pub(crate) fn parse_time(flag: &str, text: Option<&str>) -> Result<Option<RequestedPoint>, CommandError> {
     let parsed = text.map(|text| point::parse_time(flag, text));
     parsed.transpose().map_err(|bad| bad.into_error(None))
 }
 
 /// Rejects an interval that ends before it starts.
-pub(crate) fn check_order(query: &Query) -> Result<(), CommandError> {
+pub(crate) fn check_order(query: &HistoryQuery) -> Result<(), CommandError> {
     let is_reversed = query
         .since_ms
         .zip(query.until_ms)
@@ -153,7 +153,7 @@ pub(crate) fn check_order(query: &Query) -> Result<(), CommandError> {
 }
 
 /// Returns whether `time_ms` is in the query's time range. An unknown time (0) sorts before all others.
-pub(crate) fn includes_time(query: &Query, time_ms: u64) -> bool {
+pub(crate) fn includes_time(query: &HistoryQuery, time_ms: u64) -> bool {
     (query.since_ms.unwrap_or(0)..=query.until_ms.unwrap_or(u64::MAX)).contains(&time_ms)
 }
 
@@ -173,22 +173,22 @@ impl NoticePrinter {
 }
 
 /// Filters the changes and prints them.
-struct Printer<'a> {
+struct ChangePrinter<'a> {
     arguments: &'a HistoryArguments,
-    query: &'a Query,
+    query: &'a HistoryQuery,
     output: Output,
     /// Changes printed so far.
     count: u64,
     notices: NoticePrinter,
 }
 
-impl Printer<'_> {
-    fn visit(&mut self, item: Item<'_>) -> Result<ControlFlow<()>, CommandError> {
+impl ChangePrinter<'_> {
+    fn visit(&mut self, item: HistoryItem<'_>) -> Result<ControlFlow<()>, CommandError> {
         match item {
-            Item::Revision(revision) => return self.revision(revision),
-            Item::Event(event) => return self.event(event),
-            Item::Timeline(_) => {}
-            Item::Notice(notice) => self.notices.tell(notice),
+            HistoryItem::Revision(revision) => return self.revision(revision),
+            HistoryItem::Event(event) => return self.event(event),
+            HistoryItem::Timeline(_) => {}
+            HistoryItem::Notice(notice) => self.notices.tell(notice),
         }
         Ok(ControlFlow::Continue(()))
     }
@@ -256,7 +256,7 @@ impl Printer<'_> {
             .arguments
             .limit
             .is_some_and(|limit| self.count >= limit.get());
-        Ok(match is_enough || reader == Reader::Gone {
+        Ok(match is_enough || reader == StdoutState::Gone {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         })

@@ -20,12 +20,12 @@ pub(super) struct Deletion {
     pub reverted_at: Option<i64>,
     /// Whether the deletion began before the first tracked change, in which case `revision` is not its start.
     began_earlier: bool,
-    pub content: Content,
+    pub content: LastValueState,
 }
 
 /// The known state of an object's last value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Content {
+pub(super) enum LastValueState {
     Readable(Ownership),
     Encrypted,
     Damaged,
@@ -45,7 +45,7 @@ pub(super) struct DeletionTracker {
 
 #[derive(Clone, Copy)]
 enum TrackedObject {
-    Present(Content),
+    Present(LastValueState),
     /// The object was deleted. Contains the index into `deletions`.
     Deleted(usize),
 }
@@ -56,7 +56,7 @@ impl DeletionTracker {
         let tracked = self
             .objects
             .entry(hash)
-            .or_insert(TrackedObject::Present(Content::Unseen));
+            .or_insert(TrackedObject::Present(LastValueState::Unseen));
         let before = match *tracked {
             TrackedObject::Present(content) => content,
             TrackedObject::Deleted(index) => self.deletions[index].content,
@@ -64,7 +64,7 @@ impl DeletionTracker {
         let content = if is_removal {
             before
         } else {
-            Content::of(&pair.value)
+            LastValueState::of(&pair.value)
         };
         let is_deleted = is_removal || content.ownership().is_terminating;
         if let TrackedObject::Deleted(index) = *tracked {
@@ -80,7 +80,7 @@ impl DeletionTracker {
             return;
         }
         *tracked = TrackedObject::Deleted(self.deletions.len());
-        if before == Content::Unseen && pair.version != 1 {
+        if before == LastValueState::Unseen && pair.version != 1 {
             self.unseen.insert(hash, self.deletions.len());
         }
         self.deletions.push(Deletion {
@@ -105,11 +105,11 @@ impl DeletionTracker {
     }
 
     /// Returns the deletions after filling in the `earlier` versions, which are keyed by [`Self::unseen_index`].
-    pub(super) fn finish(mut self, earlier: HashMap<usize, Content>) -> Vec<Deletion> {
+    pub(super) fn finish(mut self, earlier: HashMap<usize, LastValueState>) -> Vec<Deletion> {
         for (index, content) in earlier {
             let deletion = &mut self.deletions[index];
             deletion.began_earlier = content.ownership().is_terminating;
-            if deletion.content == Content::Unseen {
+            if deletion.content == LastValueState::Unseen {
                 deletion.content = content;
             }
         }
@@ -121,7 +121,7 @@ impl DeletionTracker {
     }
 }
 
-impl Content {
+impl LastValueState {
     pub(super) fn of(value: &[u8]) -> Self {
         match Ownership::parse(value) {
             Ok(ownership) => Self::Readable(ownership),
@@ -267,7 +267,7 @@ mod tests {
             let mut tracker = DeletionTracker::default();
             pairs(history).for_each(|pair| tracker.observe(&pair, 0));
             let earlier = pairs(before)
-                .filter_map(|pair| Some((tracker.unseen_index(&pair.key)?, Content::of(&pair.value))));
+                .filter_map(|pair| Some((tracker.unseen_index(&pair.key)?, LastValueState::of(&pair.value))));
             let earlier = earlier.collect();
             assert_eq!(
                 causes(&tracker.finish(earlier), &Layout::new("/")),

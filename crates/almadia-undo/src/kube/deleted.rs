@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
 
-use almadia_archive::point::{Target, format_time};
+use almadia_archive::point::{RequestedPoint, format_time};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::{CommandError, EXIT_OK};
 use almadia_client::global::Output;
 use almadia_client::key_range::{KeyRange, prefix_range};
-use almadia_client::output::{Reader, print_on, tell_line};
+use almadia_client::output::{StdoutState, print_on, tell_line};
 use almadia_kube::{Layout, NAMESPACES, ObjectKey};
 use almadia_proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
-use super::cascade::{Content, Deletion, DeletionTracker, causes};
+use super::cascade::{Deletion, DeletionTracker, LastValueState, causes};
 use super::object::{PrefixArguments, namespace};
 use super::window::WindowArguments;
 use crate::history::diff::printable;
 use crate::history::render::row;
 use crate::history::{NoticePrinter, includes_time};
-use crate::source::{Item, Query, Source};
+use crate::source::{HistoryItem, HistoryQuery, HistorySource};
 
 /// Maximum number of deletions per run. At the limit, the command prints them and fails with a time to resume from.
 const DELETIONS_MAX: usize = 500_000;
@@ -36,7 +36,7 @@ const SKIPPED: [&str; 4] = [
 const OUTPUT_BYTES: usize = 64 << 10;
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct DeletedArguments {
     /// Show only the deletions that affect this namespace [default: all namespaces].
     #[arg(short, long, value_parser = namespace)]
     namespace: Option<String>,
@@ -51,39 +51,39 @@ pub(super) struct Arguments {
 
 /// A contiguous run of changes.
 #[derive(Default)]
-struct Segment {
+struct HistorySegment {
     timeline: Option<u32>,
     first_revision: Option<i64>,
     tracker: DeletionTracker,
 }
 
-struct Listing<'a> {
-    arguments: &'a Arguments,
+struct DeletionListing<'a> {
+    arguments: &'a DeletedArguments,
     layout: Layout,
     skipped: [String; SKIPPED.len()],
     output: Output,
 }
 
 pub(super) async fn run(
-    arguments: &Arguments,
+    arguments: &DeletedArguments,
     cluster: &Cluster,
     output: Output,
 ) -> Result<u8, CommandError> {
-    let listing = Listing {
+    let listing = DeletionListing {
         arguments,
         layout: arguments.prefix.layout(),
         skipped: SKIPPED.map(|name| arguments.prefix.layout().directory(name)),
         output,
     };
     let (mut source, prefix) = (arguments.window.open(cluster).await?, listing.layout.prefix());
-    if let Source::Archived(history) = &mut source {
+    if let HistorySource::Archived(history) = &mut source {
         history.skipped = listing.skipped.to_vec();
     }
     let query = arguments
         .window
         .query(&source, prefix_range(prefix.as_bytes()))
         .await?;
-    let mut segments = vec![Segment::default()];
+    let mut segments = vec![HistorySegment::default()];
     // The deletions that were found before a failure are still listed.
     let outcome = listing.scan(&source, &query, &mut segments).await;
     let (mut text, mut is_empty) = (String::new(), true);
@@ -95,7 +95,7 @@ pub(super) async fn run(
             }
             for line in listing.lines(&group) {
                 text += &line;
-                if text.len() > OUTPUT_BYTES && flush(&mut text)? == Reader::Gone {
+                if text.len() > OUTPUT_BYTES && flush(&mut text)? == StdoutState::Gone {
                     return Ok(EXIT_OK);
                 }
             }
@@ -108,31 +108,31 @@ pub(super) async fn run(
     Ok(EXIT_OK)
 }
 
-fn flush(text: &mut String) -> Result<Reader, CommandError> {
+fn flush(text: &mut String) -> Result<StdoutState, CommandError> {
     print_on(Output::Text, &std::mem::take(text), &Value::Null)
 }
 
-impl Listing<'_> {
+impl DeletionListing<'_> {
     async fn scan(
         &self,
-        source: &Source<'_>,
-        query: &Query,
-        segments: &mut Vec<Segment>,
+        source: &HistorySource<'_>,
+        query: &HistoryQuery,
+        segments: &mut Vec<HistorySegment>,
     ) -> Result<(), CommandError> {
         let (mut notices, mut earlier_count) = (NoticePrinter::default(), 0);
-        let mut visit = |item: Item<'_>| {
+        let mut visit = |item: HistoryItem<'_>| {
             let segment = segments.last_mut().expect("the first segment exists");
             let count = earlier_count + segment.tracker.deletions.len();
             match item {
-                Item::Notice(notice) => notices.tell(notice),
-                Item::Timeline(number) => {
+                HistoryItem::Notice(notice) => notices.tell(notice),
+                HistoryItem::Timeline(number) => {
                     earlier_count = count;
-                    segments.push(Segment {
+                    segments.push(HistorySegment {
                         timeline: Some(number),
-                        ..Segment::default()
+                        ..HistorySegment::default()
                     });
                 }
-                Item::Revision(revision) if includes_time(query, revision.time_ms) => {
+                HistoryItem::Revision(revision) if includes_time(query, revision.time_ms) => {
                     if count > DELETIONS_MAX {
                         return Err(CommandError::failed(format!(
                             "the list ends after {count} deletions; select a namespace, or continue with --since {}",
@@ -260,8 +260,8 @@ impl Listing<'_> {
     }
 }
 
-impl Segment {
-    async fn finish(self, source: &Source<'_>) -> Vec<Deletion> {
+impl HistorySegment {
+    async fn finish(self, source: &HistorySource<'_>) -> Vec<Deletion> {
         let earlier = self.read_earlier(source).await.unwrap_or_else(|error| {
             tell_line(&format!(
                 "almadia: the owners of some objects are unknown: {error}"
@@ -272,7 +272,10 @@ impl Segment {
     }
 
     /// Fetches the previous values of deleted objects that were last written before this segment.
-    async fn read_earlier(&self, source: &Source<'_>) -> Result<HashMap<usize, Content>, CommandError> {
+    async fn read_earlier(
+        &self,
+        source: &HistorySource<'_>,
+    ) -> Result<HashMap<usize, LastValueState>, CommandError> {
         let (tracker, mut earlier) = (&self.tracker, HashMap::new());
         let bounds = tracker.unseen_keys().min().zip(tracker.unseen_keys().max());
         let Some(((first, last), revision)) = bounds.zip(self.first_revision) else {
@@ -283,13 +286,13 @@ impl Segment {
             end: [last, b"\0"].concat().into(),
         };
         let point = source
-            .resolve(Target::Revision(revision - 1), self.timeline)
+            .resolve(RequestedPoint::Revision(revision - 1), self.timeline)
             .await?;
         let mut visit = |pair: &KeyValue| {
             earlier.extend(
                 tracker
                     .unseen_index(&pair.key)
-                    .map(|index| (index, Content::of(&pair.value))),
+                    .map(|index| (index, LastValueState::of(&pair.value))),
             );
             Ok(())
         };
@@ -317,9 +320,9 @@ fn state(deletion: &Deletion) -> &'static str {
 /// The reason why the object's owners are unknown.
 fn problem(deletion: &Deletion) -> Option<&'static str> {
     match deletion.content {
-        Content::Readable(_) => None,
-        Content::Encrypted => Some("encrypted"),
-        Content::Damaged => Some("damaged"),
-        Content::Unseen => Some("unavailable"),
+        LastValueState::Readable(_) => None,
+        LastValueState::Encrypted => Some("encrypted"),
+        LastValueState::Damaged => Some("damaged"),
+        LastValueState::Unseen => Some("unavailable"),
     }
 }

@@ -1,6 +1,6 @@
 //! Prints one version of an object: `almadia kube get`.
 
-use almadia_archive::point::{self, Target, format_point};
+use almadia_archive::point::{self, RequestedPoint, format_point};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::{CommandError, EXIT_OK};
 use almadia_client::global::Output;
@@ -13,10 +13,10 @@ use serde_json::Value;
 use super::object::ObjectArguments;
 use crate::history::diff::printable;
 use crate::history::parse_time;
-use crate::source::{Source, SourceArguments};
+use crate::source::{HistorySource, SourceArguments};
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct GetArguments {
     #[command(flatten)]
     object: ObjectArguments,
     /// Print the object as it was at this time [default: the newest state].
@@ -40,12 +40,13 @@ pub(super) struct Arguments {
 }
 
 pub(super) async fn run(
-    arguments: &Arguments,
+    arguments: &GetArguments,
     cluster: &Cluster,
     output: Output,
 ) -> Result<u8, CommandError> {
-    let target = parse_time("--at", arguments.at.as_deref())?.or(arguments.revision.map(Target::Revision));
-    let source = Source::open(&arguments.source, cluster, arguments.timeline).await?;
+    let target =
+        parse_time("--at", arguments.at.as_deref())?.or(arguments.revision.map(RequestedPoint::Revision));
+    let source = HistorySource::open(&arguments.source, cluster, arguments.timeline).await?;
     let range = arguments.object.range(&source).await?;
     let point = match target {
         Some(target) => source.resolve(target, None).await?,

@@ -6,7 +6,7 @@ use almadia_archive::point::format_time;
 use almadia_client::cluster::Cluster;
 use almadia_client::error::{CommandError, EXIT_OK};
 use almadia_client::global::Output;
-use almadia_client::output::{Reader, print_on, tell_line};
+use almadia_client::output::{StdoutState, print_on, tell_line};
 use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
 
 use super::object::ObjectArguments;
@@ -15,10 +15,10 @@ use crate::history::diff::printable;
 use crate::history::object::{ObjectDiff, ViewArguments};
 use crate::history::render::{author_text, change_json, indented, row};
 use crate::history::{NoticePrinter, includes_time};
-use crate::source::Item;
+use crate::source::HistoryItem;
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Arguments {
+pub(super) struct KubeHistoryArguments {
     #[command(flatten)]
     object: ObjectArguments,
     #[command(flatten)]
@@ -28,7 +28,7 @@ pub(super) struct Arguments {
 }
 
 pub(super) async fn run(
-    arguments: &Arguments,
+    arguments: &KubeHistoryArguments,
     cluster: &Cluster,
     output: Output,
 ) -> Result<u8, CommandError> {
@@ -38,10 +38,10 @@ pub(super) async fn run(
     query.previous = true;
     let mut heading = Some(row("REVISION", "TIME", "FIELD MANAGER", "CHANGE"));
     let (mut notices, mut hidden_count) = (NoticePrinter::default(), 0_u64);
-    let mut visit = |item: Item<'_>| {
+    let mut visit = |item: HistoryItem<'_>| {
         match item {
-            Item::Notice(notice) => notices.tell(notice),
-            Item::Revision(revision) if includes_time(&query, revision.time_ms) => {
+            HistoryItem::Notice(notice) => notices.tell(notice),
+            HistoryItem::Revision(revision) if includes_time(&query, revision.time_ms) => {
                 for change in &revision.changes {
                     let diff = ObjectDiff::new(change, arguments.view);
                     if diff.lines.is_empty() {
@@ -52,7 +52,7 @@ pub(super) async fn run(
                     let mut json = change_json(revision, change, false);
                     json["field_managers"] = diff.managers.into();
                     json["diff"] = diff.lines.into();
-                    if print_on(output, &text, &json)? == Reader::Gone {
+                    if print_on(output, &text, &json)? == StdoutState::Gone {
                         return Ok(ControlFlow::Break(()));
                     }
                 }

@@ -29,11 +29,11 @@ pub struct KubeArguments {
 #[derive(Debug, clap::Subcommand)]
 enum Command {
     /// List deleted objects, grouped under the object whose deletion caused theirs.
-    Deleted(deleted::Arguments),
+    Deleted(deleted::DeletedArguments),
     /// Show the changes to an object as YAML diffs, with their time and field manager.
-    History(history::Arguments),
+    History(history::KubeHistoryArguments),
     /// Print a current or earlier version of an object as a manifest for `kubectl apply`, including a Secret's values.
-    Get(get::Arguments),
+    Get(get::GetArguments),
     /// Undo the deletion or the last change of an object, with the dependents and owners that went with it.
     Undo(Box<crate::undo::KubeUndoArguments>),
 }

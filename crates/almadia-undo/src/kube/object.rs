@@ -10,7 +10,7 @@ use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use super::window::all_values;
-use crate::source::{Item, Query, Source};
+use crate::source::{HistoryItem, HistoryQuery, HistorySource};
 
 /// An object on the command line.
 #[derive(Clone, Debug, clap::Args)]
@@ -47,7 +47,7 @@ impl ObjectArguments {
     }
 
     /// The object's key. The object need not exist, and the definition of a custom kind may have been deleted.
-    pub(crate) async fn key(&self, source: &Source<'_>) -> Result<Bytes, CommandError> {
+    pub(crate) async fn key(&self, source: &HistorySource<'_>) -> Result<Bytes, CommandError> {
         let ((kind, name), layout) = (self.kind_and_name()?, self.layout());
         let custom = custom_kinds(kind, source, &layout).await?;
         let given = self.namespace.as_deref();
@@ -66,7 +66,7 @@ impl ObjectArguments {
     }
 
     /// Returns a range that contains only the object's key.
-    pub(super) async fn range(&self, source: &Source<'_>) -> Result<KeyRange, CommandError> {
+    pub(super) async fn range(&self, source: &HistorySource<'_>) -> Result<KeyRange, CommandError> {
         Ok(KeyRange {
             key: self.key(source).await?,
             end: Bytes::new(),
@@ -97,7 +97,11 @@ pub(super) fn namespace(text: &str) -> Result<String, &'static str> {
 }
 
 /// Loads custom resource kinds as needed to resolve `wanted`, trying current definitions before deleted ones.
-async fn custom_kinds(wanted: &str, source: &Source<'_>, layout: &Layout) -> Result<Vec<Kind>, CommandError> {
+async fn custom_kinds(
+    wanted: &str,
+    source: &HistorySource<'_>,
+    layout: &Layout,
+) -> Result<Vec<Kind>, CommandError> {
     if Kind::find(wanted, &[]).is_ok_and(Kind::is_stable) {
         return Ok(Vec::new());
     }
@@ -116,8 +120,8 @@ async fn custom_kinds(wanted: &str, source: &Source<'_>, layout: &Layout) -> Res
     if Kind::find(wanted, &current) != Kind::find(wanted, &[]) {
         return Ok(current);
     }
-    let mut visit = |item: Item<'_>| {
-        if let Item::Revision(revision) = item {
+    let mut visit = |item: HistoryItem<'_>| {
+        if let HistoryItem::Revision(revision) = item {
             let pairs = revision
                 .changes
                 .iter()
@@ -128,7 +132,7 @@ async fn custom_kinds(wanted: &str, source: &Source<'_>, layout: &Layout) -> Res
     };
     source
         .changes(
-            &Query {
+            &HistoryQuery {
                 previous: true,
                 ..all_values(range)
             },

@@ -5,7 +5,7 @@ use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
 
 use crate::history::{check_order, parse_time};
-use crate::source::{Query, Source, SourceArguments};
+use crate::source::{HistoryQuery, HistorySource, SourceArguments};
 
 /// A source and an interval of time, on the command line.
 #[derive(Debug, clap::Args)]
@@ -24,16 +24,20 @@ pub(super) struct WindowArguments {
 }
 
 impl WindowArguments {
-    pub(super) async fn open<'a>(&self, cluster: &'a Cluster) -> Result<Source<'a>, CommandError> {
-        Source::open(&self.source, cluster, self.timeline).await
+    pub(super) async fn open<'a>(&self, cluster: &'a Cluster) -> Result<HistorySource<'a>, CommandError> {
+        HistorySource::open(&self.source, cluster, self.timeline).await
     }
 
     /// Builds a query for the values written to `keys` in the selected interval.
-    pub(super) async fn query(&self, source: &Source<'_>, keys: KeyRange) -> Result<Query, CommandError> {
+    pub(super) async fn query(
+        &self,
+        source: &HistorySource<'_>,
+        keys: KeyRange,
+    ) -> Result<HistoryQuery, CommandError> {
         let since = parse_time("--since", self.since.as_deref())?;
         let until = parse_time("--until", self.until.as_deref())?;
         let now_ms = source.now_ms().await?;
-        let query = Query {
+        let query = HistoryQuery {
             since_ms: since.and_then(|since| since.time_ms(now_ms)),
             until_ms: until.and_then(|until| until.time_ms(now_ms)),
             ..all_values(keys)
@@ -43,8 +47,8 @@ impl WindowArguments {
 }
 
 /// Builds a query for all values ever written to `keys`.
-pub(super) fn all_values(keys: KeyRange) -> Query {
-    Query {
+pub(super) fn all_values(keys: KeyRange) -> HistoryQuery {
+    HistoryQuery {
         keys: Some(keys),
         events: false,
         first_revision: 0,

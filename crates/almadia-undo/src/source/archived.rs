@@ -2,16 +2,18 @@
 
 use std::ops::ControlFlow;
 
-use almadia_archive::archive::{self, Archive, Scope, Timeline, WalkItem, Window, is_placeholder};
+use almadia_archive::archive::{
+    self, Archive, HistoryWindow, Timeline, TimelineFilter, WalkItem, is_placeholder,
+};
 use almadia_archive::key_range::overlaps;
-use almadia_archive::point::{Target, now_ms};
+use almadia_archive::point::{RequestedPoint, now_ms};
 use almadia_client::error::CommandError;
 use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
 use almadia_proto::mvccpb::KeyValue;
 
 use super::previous::LatestVersions;
 use super::selection::without;
-use super::{Item, Point, Query, Visitor};
+use super::{HistoryItem, HistoryPoint, HistoryQuery, HistoryVisitor};
 use crate::history::diff::printable;
 
 /// If the archive's end is older than this, a notice reports where it ends.
@@ -20,7 +22,7 @@ const STALE_MS: u64 = 60_000;
 /// An archive, and the part of it that a command may use.
 pub(crate) struct ArchivedHistory {
     pub(super) archive: Archive,
-    scope: Scope,
+    scope: TimelineFilter,
     /// The lineage ID of the cluster that the archive is restricted to.
     lineage: u64,
     /// Sorted prefixes inside the queried range whose changes are not read.
@@ -28,8 +30,8 @@ pub(crate) struct ArchivedHistory {
 }
 
 /// Reader state for a contiguous sequence of changes.
-struct Span {
-    start: archive::Point,
+struct ArchiveReadState {
+    start: archive::RestorePoint,
     latest: LatestVersions,
     has_read_start: bool,
     /// The error, if any, that prevented loading previous versions.
@@ -39,7 +41,7 @@ struct Span {
 
 impl ArchivedHistory {
     pub(crate) fn new(archive: Archive, timeline: Option<u32>) -> Result<Self, CommandError> {
-        let scope = Scope {
+        let scope = TimelineFilter {
             timeline,
             cluster_id: None,
         };
@@ -64,12 +66,12 @@ impl ArchivedHistory {
 
     /// Returns the last archived revision, which after a rollback is not the highest one.
     pub(super) fn end(&self) -> Option<i64> {
-        let is_own = |last: &archive::Point| Some(last.timeline.cluster_id) == self.scope.cluster_id;
+        let is_own = |last: &archive::RestorePoint| Some(last.timeline.cluster_id) == self.scope.cluster_id;
         self.ends().into_iter().rfind(is_own).map(|last| last.revision)
     }
 
     /// Returns the end point of each usable interval, in the order of writing.
-    fn ends(&self) -> Vec<archive::Point> {
+    fn ends(&self) -> Vec<archive::RestorePoint> {
         let catalog = self.archive.catalog();
         let ends = catalog.intervals().into_iter().map(|interval| interval.last);
         let mut ends = Vec::from_iter(ends.filter(|last| self.may_use(last.timeline)));
@@ -87,10 +89,10 @@ impl ArchivedHistory {
 
     pub(crate) async fn resolve(
         &self,
-        target: impl Into<archive::Target>,
+        target: impl Into<archive::RestoreTarget>,
         timeline: Option<u32>,
-    ) -> Result<Point, CommandError> {
-        let scope = Scope {
+    ) -> Result<HistoryPoint, CommandError> {
+        let scope = TimelineFilter {
             timeline: timeline.or(self.scope.timeline),
             ..self.scope
         };
@@ -111,14 +113,14 @@ impl ArchivedHistory {
                 timeline.cluster_id, timeline.number
             )));
         }
-        Ok(Point {
+        Ok(HistoryPoint {
             revision: point.revision,
             time_ms: point.time_ms,
             archived: Some(point),
         })
     }
 
-    pub(super) async fn nearest(&self, target: Target) -> Option<String> {
+    pub(super) async fn nearest(&self, target: RequestedPoint) -> Option<String> {
         if let Ok(point) = self.resolve(target, None).await {
             return point.archived.map(|point| point.to_string());
         }
@@ -130,12 +132,16 @@ impl ArchivedHistory {
         )
     }
 
-    pub(super) async fn changes(&self, query: &Query, visit: Visitor<'_>) -> Result<(), CommandError> {
-        let window = Window {
+    pub(super) async fn changes(
+        &self,
+        query: &HistoryQuery,
+        visit: HistoryVisitor<'_>,
+    ) -> Result<(), CommandError> {
+        let window = HistoryWindow {
             revisions: query.first_revision..=query.last_revision,
             times_ms: query.since_ms.unwrap_or(0)..=query.until_ms.unwrap_or(u64::MAX),
         };
-        let wanted = archive::Query {
+        let wanted = archive::ChangeQuery {
             ranges: Vec::from_iter(query.keys.iter().flat_map(|keys| without(keys, &self.skipped))),
             events: query.events,
         };
@@ -143,32 +149,38 @@ impl ArchivedHistory {
             .archive
             .walk(|timeline| self.may_use(timeline), window.clone(), &wanted)
             .await?;
-        let mut span: Option<Span> = None;
+        let mut span: Option<ArchiveReadState> = None;
         while let Some(walked) = walk.next().await? {
             let flow = match (walked, &mut span) {
-                (WalkItem::Branch(notice) | WalkItem::Missing(notice), _) => visit(Item::Notice(&notice))?,
+                (WalkItem::Branch(notice) | WalkItem::Missing(notice), _) => {
+                    visit(HistoryItem::Notice(&notice))?
+                }
                 (WalkItem::Start(start), span) => {
                     notify(
                         visit,
-                        span.replace(Span::at(start)).iter().flat_map(Span::notices),
+                        span.replace(ArchiveReadState::at(start))
+                            .iter()
+                            .flat_map(ArchiveReadState::notices),
                     )?;
                     notify(visit, self.exclusion_notice(start.timeline, query).await?)?;
-                    visit(Item::Timeline(start.timeline.number))?
+                    visit(HistoryItem::Timeline(start.timeline.number))?
                 }
-                (WalkItem::Item(archive::Item::Event(event)), Some(span)) if is_placeholder(&event) => {
+                (WalkItem::Item(archive::HistoryItem::Event(event)), Some(span))
+                    if is_placeholder(&event) =>
+                {
                     span.dropped_events += 1;
                     ControlFlow::Continue(())
                 }
-                (WalkItem::Item(archive::Item::Event(event)), _) => visit(Item::Event(&event))?,
-                (WalkItem::Item(archive::Item::Revision(mut revision)), span) => {
+                (WalkItem::Item(archive::HistoryItem::Event(event)), _) => visit(HistoryItem::Event(&event))?,
+                (WalkItem::Item(archive::HistoryItem::Revision(mut revision)), span) => {
                     if let Some(span) = span.as_mut().filter(|_| query.previous) {
                         span.add_previous(&mut revision, &self.archive, &wanted).await?;
                     }
-                    visit(Item::Revision(&revision))?
+                    visit(HistoryItem::Revision(&revision))?
                 }
             };
             if flow.is_break() {
-                return notify(visit, span.iter().flat_map(Span::notices));
+                return notify(visit, span.iter().flat_map(ArchiveReadState::notices));
             }
         }
         let stale = self
@@ -176,13 +188,16 @@ impl ArchivedHistory {
             .pop()
             .filter(|last| !window.ends_before(*last) && last.time_ms + STALE_MS < now_ms());
         let stale = stale.map(|last| format!("the archive ends at {last}"));
-        notify(visit, span.iter().flat_map(Span::notices).chain(stale))
+        notify(
+            visit,
+            span.iter().flat_map(ArchiveReadState::notices).chain(stale),
+        )
     }
 
     async fn exclusion_notice(
         &self,
         timeline: Timeline,
-        query: &Query,
+        query: &HistoryQuery,
     ) -> Result<Option<String>, CommandError> {
         let mut excluded = self.archive.excluded(timeline).await?;
         excluded.retain(|prefix| query.keys.as_ref().is_some_and(|keys| overlaps(keys, prefix)));
@@ -191,8 +206,8 @@ impl ArchivedHistory {
     }
 }
 
-impl Span {
-    fn at(start: archive::Point) -> Self {
+impl ArchiveReadState {
+    fn at(start: archive::RestorePoint) -> Self {
         Self {
             start,
             latest: LatestVersions::default(),
@@ -206,7 +221,7 @@ impl Span {
         &mut self,
         revision: &mut RevisionChanges,
         archive: &Archive,
-        query: &archive::Query,
+        query: &archive::ChangeQuery,
     ) -> Result<(), CommandError> {
         for change in &mut revision.changes {
             // The state at the start costs a whole snapshot, so it is read only when it is needed.
@@ -233,7 +248,11 @@ impl Span {
         Ok(())
     }
 
-    async fn read_start(&mut self, archive: &Archive, query: &archive::Query) -> Result<(), CommandError> {
+    async fn read_start(
+        &mut self,
+        archive: &Archive,
+        query: &archive::ChangeQuery,
+    ) -> Result<(), CommandError> {
         let excluded = archive.excluded_at(self.start).await?;
         let mut remember = |pair: KeyValue| {
             if !excluded.iter().any(|prefix| pair.key.starts_with(prefix)) {
@@ -260,10 +279,10 @@ impl Span {
     }
 }
 
-fn notify(visit: Visitor<'_>, notices: impl IntoIterator<Item = String>) -> Result<(), CommandError> {
+fn notify(visit: HistoryVisitor<'_>, notices: impl IntoIterator<Item = String>) -> Result<(), CommandError> {
     notices
         .into_iter()
-        .try_for_each(|notice| visit(Item::Notice(&notice)).map(drop))
+        .try_for_each(|notice| visit(HistoryItem::Notice(&notice)).map(drop))
 }
 
 /// Returns true if the key's previous version predates the first change that was read.
@@ -283,7 +302,9 @@ fn precedes(previous: &KeyValue, pair: &KeyValue) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use almadia_archive::archive::{Chunk, Mark, Position, Records, Snapshot, encode_chunk};
+    use almadia_archive::archive::{
+        Chunk, EncodedRecords, Snapshot, TimedPosition, TimelinePosition, encode_chunk,
+    };
     use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
     use almadia_proto::message;
     use almadia_proto::mvccpb::KeyValue;
@@ -293,8 +314,8 @@ mod tests {
     /// Writes an empty snapshot file at revision 1, and a chunk with revision 2.
     fn write_archive(folder: &Path, timeline: Timeline) {
         let time_ms = 1_772_357_400_000;
-        let [start, end] = [1, 2].map(|revision| Mark {
-            position: Position::new(revision, 0),
+        let [start, end] = [1, 2].map(|revision| TimedPosition {
+            position: TimelinePosition::new(revision, 0),
             time_ms,
         });
         let snapshot = message!(Snapshot {
@@ -307,7 +328,7 @@ mod tests {
             mod_revision: 2
         }));
         let changes = vec![message!(KeyChange { kv })];
-        let mut records = Records::default();
+        let mut records = EncodedRecords::default();
         records.push_revision(message!(RevisionChanges {
             revision: 2,
             time_ms,
@@ -333,7 +354,7 @@ mod tests {
             let archive = Archive::open(root.path(), &Default::default(), Duration::ZERO).await;
             let mut source = ArchivedHistory::new(archive.unwrap(), timeline).unwrap();
             source.restrict_to(cluster_id, lineage).unwrap();
-            source.resolve(Target::Revision(2), None).await
+            source.resolve(RequestedPoint::Revision(2), None).await
         };
         assert_eq!(resolve(own, None).await.unwrap().revision, 2);
         let error = resolve(own + 1, None).await.unwrap_err().to_string();

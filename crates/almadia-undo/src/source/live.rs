@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use almadia_archive::point::{Target, format_point, format_time};
+use almadia_archive::point::{RequestedPoint, format_point, format_time};
 use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, RetryPolicy, request};
 use almadia_client::error::CommandError;
 use almadia_client::error_class::refused;
@@ -10,14 +10,14 @@ use almadia_proto::almadia_v1::history_client::HistoryClient;
 use almadia_proto::almadia_v1::{self as pb, ChangesResponse, RevisionAtResponse};
 use almadia_proto::message;
 
-use super::{Item, Point, Query, Visitor};
+use super::{HistoryItem, HistoryPoint, HistoryQuery, HistoryVisitor};
 
 /// Calls `RevisionAt` with the target time, or the current time for a revision. The response has the history's bounds.
-async fn look_up(cluster: &Cluster, target: Target) -> Result<RevisionAtResponse, CommandError> {
+async fn look_up(cluster: &Cluster, target: RequestedPoint) -> Result<RevisionAtResponse, CommandError> {
     let (time_ms, age_ms) = match target {
-        Target::Time(time_ms) => (time_ms, 0),
-        Target::Age(age_ms) => (0, age_ms),
-        Target::Revision(_) => (0, 0),
+        RequestedPoint::Time(time_ms) => (time_ms, 0),
+        RequestedPoint::Age(age_ms) => (0, age_ms),
+        RequestedPoint::Revision(_) => (0, 0),
     };
     let response = cluster.call(RetryPolicy::Freely, |connection| async move {
         let message = message!(pb::RevisionAtRequest { time_ms, age_ms });
@@ -40,18 +40,18 @@ fn explain(error: CommandError) -> CommandError {
 
 /// Returns the cluster time, or 0 if it is not set yet.
 pub(super) async fn now_ms(cluster: &Cluster) -> Result<u64, CommandError> {
-    Ok(look_up(cluster, Target::Age(0)).await?.now_ms)
+    Ok(look_up(cluster, RequestedPoint::Age(0)).await?.now_ms)
 }
 
 /// Returns the identifier that the cluster shares with those it was restored from, or 0 if unknown.
 pub(super) async fn lineage(cluster: &Cluster) -> Result<u64, CommandError> {
-    Ok(look_up(cluster, Target::Age(0)).await?.lineage)
+    Ok(look_up(cluster, RequestedPoint::Age(0)).await?.lineage)
 }
 
 /// The current revision.
-pub(super) async fn latest(cluster: &Cluster) -> Result<Point, CommandError> {
-    let found = look_up(cluster, Target::Age(0)).await?;
-    Ok(Point {
+pub(super) async fn latest(cluster: &Cluster) -> Result<HistoryPoint, CommandError> {
+    let found = look_up(cluster, RequestedPoint::Age(0)).await?;
+    Ok(HistoryPoint {
         revision: found.current_revision,
         time_ms: found.now_ms,
         archived: None,
@@ -59,14 +59,14 @@ pub(super) async fn latest(cluster: &Cluster) -> Result<Point, CommandError> {
 }
 
 /// Resolves `target` to a point.
-pub(super) async fn resolve(cluster: &Cluster, target: Target) -> Result<Point, CommandError> {
+pub(super) async fn resolve(cluster: &Cluster, target: RequestedPoint) -> Result<HistoryPoint, CommandError> {
     point_of(target, &look_up(cluster, target).await?).map_err(|(cause, nearest)| {
         CommandError::failed(format!("{cause}; the nearest restorable point is {nearest}"))
     })
 }
 
 /// Describes the restorable point that is nearest to `target`.
-pub(super) async fn nearest(cluster: &Cluster, target: Target) -> Option<String> {
+pub(super) async fn nearest(cluster: &Cluster, target: RequestedPoint) -> Option<String> {
     Some(match point_of(target, &look_up(cluster, target).await.ok()?) {
         Ok(point) => format_point(point.revision, point.time_ms),
         Err((_, nearest)) => nearest,
@@ -74,10 +74,10 @@ pub(super) async fn nearest(cluster: &Cluster, target: Target) -> Option<String>
 }
 
 /// Extracts the point from the response. The error contains the reason and the nearest restorable point.
-fn point_of(target: Target, found: &RevisionAtResponse) -> Result<Point, (String, String)> {
+fn point_of(target: RequestedPoint, found: &RevisionAtResponse) -> Result<HistoryPoint, (String, String)> {
     const USE_ARCHIVE: &str = "use --from to read an archive";
     let point = |revision, time_ms| {
-        Ok(Point {
+        Ok(HistoryPoint {
             revision,
             time_ms,
             archived: None,
@@ -87,14 +87,14 @@ fn point_of(target: Target, found: &RevisionAtResponse) -> Result<Point, (String
     let oldest = format_point(found.oldest_revision, 0);
     let time = format_time(found.time_ms.max(1));
     match target {
-        Target::Revision(revision) if revision > found.current_revision => {
+        RequestedPoint::Revision(revision) if revision > found.current_revision => {
             Err((format!("revision {revision} does not exist yet"), current))
         }
-        Target::Revision(revision) if revision < found.oldest_revision => Err((
+        RequestedPoint::Revision(revision) if revision < found.oldest_revision => Err((
             format!("revision {revision} is compacted ({USE_ARCHIVE})"),
             oldest,
         )),
-        Target::Revision(revision) => point(revision, 0),
+        RequestedPoint::Revision(revision) => point(revision, 0),
         _ if found.now_ms > 0 && found.time_ms > found.now_ms => {
             Err((format!("{time} is in the future"), current))
         }
@@ -113,13 +113,17 @@ fn point_of(target: Target, found: &RevisionAtResponse) -> Result<Point, (String
 /// Passes the changes to `visit`, preceded by a notice if some were compacted.
 pub(super) async fn changes(
     cluster: &Cluster,
-    query: &Query,
-    visit: Visitor<'_>,
+    query: &HistoryQuery,
+    visit: HistoryVisitor<'_>,
 ) -> Result<(), CommandError> {
-    let found = look_up(cluster, Target::Age(0)).await?;
+    let found = look_up(cluster, RequestedPoint::Age(0)).await?;
     // Several revisions can share a millisecond, so the start is the last revision before it.
     let before = match query.since_ms {
-        Some(since_ms @ 2..) => look_up(cluster, Target::Time(since_ms - 1)).await?.revision,
+        Some(since_ms @ 2..) => {
+            look_up(cluster, RequestedPoint::Time(since_ms - 1))
+                .await?
+                .revision
+        }
         _ => 0,
     };
     let first = query.first_revision.max(before + 1);
@@ -128,7 +132,7 @@ pub(super) async fn changes(
             "the history up to revision {} is compacted; use --from to read it from an archive",
             found.oldest_revision
         );
-        if visit(Item::Notice(&notice))?.is_break() {
+        if visit(HistoryItem::Notice(&notice))?.is_break() {
             return Ok(());
         }
     }
@@ -183,15 +187,18 @@ fn interrupted(status: &tonic::Status) -> CommandError {
 }
 
 /// Visits revisions and journal events in order, each event after its revision.
-fn visit_response(response: &ChangesResponse, visit: Visitor<'_>) -> Result<ControlFlow<()>, CommandError> {
+fn visit_response(
+    response: &ChangesResponse,
+    visit: HistoryVisitor<'_>,
+) -> Result<ControlFlow<()>, CommandError> {
     let revisions = response
         .revisions
         .iter()
-        .map(|one| ((one.revision, false), Item::Revision(one)));
+        .map(|one| ((one.revision, false), HistoryItem::Revision(one)));
     let events = response
         .events
         .iter()
-        .map(|one| ((one.revision, true), Item::Event(one)));
+        .map(|one| ((one.revision, true), HistoryItem::Event(one)));
     let mut items: Vec<_> = revisions.chain(events).collect();
     items.sort_by_key(|(position, _)| *position);
     for (_, item) in items {
@@ -222,30 +229,34 @@ mod tests {
                 Err((cause, nearest)) => format!("{cause}; {nearest}"),
             }
         };
-        assert_eq!(check(Target::Revision(5), 20, 9000, 1000), "5");
-        assert_eq!(check(Target::Age(4000), 11, 5000, 1000), "11");
+        assert_eq!(check(RequestedPoint::Revision(5), 20, 9000, 1000), "5");
+        assert_eq!(check(RequestedPoint::Age(4000), 11, 5000, 1000), "11");
         for (text, cause, nearest) in [
             (
-                check(Target::Revision(4), 20, 9000, 1000),
+                check(RequestedPoint::Revision(4), 20, 9000, 1000),
                 "is compacted",
                 "revision 5",
             ),
             (
-                check(Target::Revision(21), 20, 9000, 1000),
+                check(RequestedPoint::Revision(21), 20, 9000, 1000),
                 "does not exist",
                 "revision 20",
             ),
             (
-                check(Target::Time(9001), 20, 9001, 1000),
+                check(RequestedPoint::Time(9001), 20, 9001, 1000),
                 "in the future",
                 "revision 20",
             ),
             (
-                check(Target::Time(500), 0, 500, 1000),
+                check(RequestedPoint::Time(500), 0, 500, 1000),
                 "is before",
                 "00:00:01.000Z",
             ),
-            (check(Target::Time(500), 0, 500, 0), "no times", "revision 5"),
+            (
+                check(RequestedPoint::Time(500), 0, 500, 0),
+                "no times",
+                "revision 5",
+            ),
         ] {
             assert!(text.contains(cause) && text.contains(nearest), "{text}");
         }

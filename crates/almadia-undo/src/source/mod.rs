@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use almadia_archive::archive;
 use almadia_archive::encryption::IdentityArguments;
-use almadia_archive::point::{self, Target};
+use almadia_archive::point::{self, RequestedPoint};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::{KeyRange, prefix_range};
@@ -22,7 +22,7 @@ use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use archived::ArchivedHistory;
-use pager::Pager;
+use pager::RangePager;
 
 /// The origin of the history, on the command line.
 #[derive(Debug, clap::Args)]
@@ -39,23 +39,23 @@ pub(crate) struct SourceArguments {
 }
 
 /// The history that a command reads.
-pub(crate) enum Source<'a> {
+pub(crate) enum HistorySource<'a> {
     Live(&'a Cluster),
     Archived(Box<ArchivedHistory>),
 }
 
 /// A point in the history whose state can be read from the source.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Point {
+pub(crate) struct HistoryPoint {
     pub revision: i64,
     /// The time of the point, or 0 if unknown.
     pub time_ms: u64,
-    archived: Option<archive::Point>,
+    archived: Option<archive::RestorePoint>,
 }
 
 /// Selects changes. A source may return additional revisions, but no additional keys.
 #[derive(Clone, Debug)]
-pub(crate) struct Query {
+pub(crate) struct HistoryQuery {
     /// The key range, or `None` to select only events.
     pub keys: Option<KeyRange>,
     pub events: bool,
@@ -70,7 +70,7 @@ pub(crate) struct Query {
 }
 
 /// An element of the history.
-pub(crate) enum Item<'a> {
+pub(crate) enum HistoryItem<'a> {
     Revision(&'a RevisionChanges),
     Event(&'a JournalEvent),
     /// Subsequent changes belong to this archive timeline.
@@ -80,7 +80,8 @@ pub(crate) enum Item<'a> {
 }
 
 /// A callback that receives history items in order and can stop the iteration.
-pub(crate) type Visitor<'a> = &'a mut dyn FnMut(Item<'_>) -> Result<ControlFlow<()>, CommandError>;
+pub(crate) type HistoryVisitor<'a> =
+    &'a mut dyn FnMut(HistoryItem<'_>) -> Result<ControlFlow<()>, CommandError>;
 
 /// A callback that receives key versions. The last one for each key wins, and version 0 is a tombstone.
 pub(crate) type VersionVisitor<'a> = &'a mut dyn FnMut(&KeyValue) -> Result<(), CommandError>;
@@ -88,14 +89,14 @@ pub(crate) type VersionVisitor<'a> = &'a mut dyn FnMut(&KeyValue) -> Result<(), 
 /// A predicate that selects keys.
 pub(crate) type KeyFilter<'a> = &'a dyn Fn(&[u8]) -> bool;
 
-impl Point {
+impl HistoryPoint {
     /// Returns the archive timeline that contains the point.
     pub fn timeline(&self) -> Option<u32> {
         self.archived.map(|point| point.timeline.number)
     }
 }
 
-impl<'a> Source<'a> {
+impl<'a> HistorySource<'a> {
     /// Opens the history source. If an archive is specified, the cluster is not contacted.
     pub async fn open(
         arguments: &SourceArguments,
@@ -134,7 +135,11 @@ impl<'a> Source<'a> {
     }
 
     /// Resolves `target` to a point, within `timeline` if one is given.
-    pub async fn resolve(&self, target: Target, timeline: Option<u32>) -> Result<Point, CommandError> {
+    pub async fn resolve(
+        &self,
+        target: RequestedPoint,
+        timeline: Option<u32>,
+    ) -> Result<HistoryPoint, CommandError> {
         match self {
             Self::Live(cluster) => live::resolve(cluster, target).await,
             Self::Archived(history) => history.resolve(target, timeline).await,
@@ -142,15 +147,15 @@ impl<'a> Source<'a> {
     }
 
     /// The newest point.
-    pub async fn latest(&self) -> Result<Point, CommandError> {
+    pub async fn latest(&self) -> Result<HistoryPoint, CommandError> {
         match self {
             Self::Live(cluster) => live::latest(cluster).await,
-            Self::Archived(history) => history.resolve(archive::Target::Newest, None).await,
+            Self::Archived(history) => history.resolve(archive::RestoreTarget::Newest, None).await,
         }
     }
 
     /// Describes the restorable point that is nearest to `target`.
-    pub async fn nearest(&self, target: Target) -> Option<String> {
+    pub async fn nearest(&self, target: RequestedPoint) -> Option<String> {
         match self {
             Self::Live(cluster) => live::nearest(cluster, target).await,
             Self::Archived(history) => history.nearest(target).await,
@@ -158,7 +163,7 @@ impl<'a> Source<'a> {
     }
 
     /// Passes the changes to `visit`.
-    pub async fn changes(&self, query: &Query, visit: Visitor<'_>) -> Result<(), CommandError> {
+    pub async fn changes(&self, query: &HistoryQuery, visit: HistoryVisitor<'_>) -> Result<(), CommandError> {
         match self {
             Self::Live(cluster) => live::changes(cluster, query, visit).await,
             Self::Archived(history) => history.changes(query, visit).await,
@@ -166,7 +171,7 @@ impl<'a> Source<'a> {
     }
 
     /// The prefixes whose state at `point` is unknown.
-    pub async fn excluded(&self, point: Point) -> Result<Vec<Bytes>, CommandError> {
+    pub async fn excluded(&self, point: HistoryPoint) -> Result<Vec<Bytes>, CommandError> {
         match (self, point.archived) {
             (Self::Archived(history), Some(point)) => history.archive.excluded_at(point).await,
             _ => Ok(Vec::new()),
@@ -185,7 +190,7 @@ impl<'a> Source<'a> {
     /// requested from the cluster, but some of those keys may still be passed.
     pub async fn state(
         &self,
-        point: Point,
+        point: HistoryPoint,
         range: &KeyRange,
         is_wanted: Option<KeyFilter<'_>>,
         visit: VersionVisitor<'_>,
@@ -204,7 +209,7 @@ impl<'a> Source<'a> {
         let outcome = read_live_state(cluster, point.revision, range, is_wanted, visit).await;
         if outcome.as_ref().is_err_and(pager::is_compacted) {
             // For the error with the nearest restorable point.
-            live::resolve(cluster, Target::Revision(point.revision)).await?;
+            live::resolve(cluster, RequestedPoint::Revision(point.revision)).await?;
         }
         outcome
     }
@@ -217,7 +222,7 @@ async fn read_live_state(
     is_wanted: Option<KeyFilter<'_>>,
     visit: VersionVisitor<'_>,
 ) -> Result<(), CommandError> {
-    let mut pager = Pager::new(cluster, range, revision, is_wanted.is_some());
+    let mut pager = RangePager::new(cluster, range, revision, is_wanted.is_some());
     let mut last_directory = None;
     while let Some(pair) = pager.next().await? {
         let Some(is_wanted) = is_wanted else {
@@ -227,7 +232,7 @@ async fn read_live_state(
         let slash = pair.key.iter().rposition(|byte| *byte == b'/');
         let directory = pair.key.slice(..slash.map_or(pair.key.len(), |slash| slash + 1));
         if is_wanted(&pair.key) && last_directory.as_ref() != Some(&directory) {
-            let mut values = Pager::new(cluster, &prefix_range(&directory), revision, false);
+            let mut values = RangePager::new(cluster, &prefix_range(&directory), revision, false);
             while let Some(pair) = values.next().await? {
                 visit(&pair)?;
             }

@@ -13,14 +13,14 @@ const FIRST_PAGE_KEYS: usize = 16;
 const PAGE_KEYS_MAX: usize = 1024;
 
 /// A paginated reader for a key range.
-pub(crate) struct Pager<'a> {
+pub(crate) struct RangePager<'a> {
     cluster: &'a Cluster,
     /// The request for the next page; `None` after the last one.
     request: Option<RangeRequest>,
     page: std::vec::IntoIter<KeyValue>,
 }
 
-impl<'a> Pager<'a> {
+impl<'a> RangePager<'a> {
     /// Reads the range as it was at `revision`; 0 reads each page at the current revision.
     pub fn new(cluster: &'a Cluster, range: &KeyRange, revision: i64, keys_only: bool) -> Self {
         let request = RangeRequest {

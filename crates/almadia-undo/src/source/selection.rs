@@ -78,7 +78,7 @@ mod tests {
     use clap::Parser;
 
     #[derive(Parser)]
-    struct Line {
+    struct SelectionTestCli {
         #[command(flatten)]
         keys: SelectionArguments,
         #[arg(long)]
@@ -87,7 +87,7 @@ mod tests {
 
     fn range(line: &str) -> Result<Option<KeyRange>, CommandError> {
         let words = std::iter::once("undo").chain(line.split(' '));
-        Line::try_parse_from(words).unwrap().keys.range()
+        SelectionTestCli::try_parse_from(words).unwrap().keys.range()
     }
 
     #[test]

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use super::spool::Spool;
-use super::step::{Action, ExpiredLeases, Step};
+use super::step::{ExpiredLeasePolicy, UndoAction, UndoStep};
 use crate::history::diff::printable;
 use crate::source::pager::is_rejected;
 
@@ -42,10 +42,13 @@ pub(super) fn patient(cluster: &Cluster) -> Cluster {
 }
 
 /// Checks that the user is permitted to make every planned write, without writing anything.
-pub(super) async fn check_permission(cluster: &Cluster, plan: &mut Spool<Step>) -> Result<(), CommandError> {
-    let mut batches = Batches::new(plan)?;
+pub(super) async fn check_permission(
+    cluster: &Cluster,
+    plan: &mut Spool<UndoStep>,
+) -> Result<(), CommandError> {
+    let mut batches = StepBatcher::new(plan)?;
     while let Some(mut batch) = batches.read()? {
-        batch.retain(Step::is_write);
+        batch.retain(UndoStep::is_write);
         let mut pending = vec![&batch[..]];
         while let Some(steps) = pending.pop() {
             let Some(first) = steps.first() else { continue };
@@ -83,16 +86,16 @@ pub(super) async fn check_permission(cluster: &Cluster, plan: &mut Spool<Step>) 
 /// Applies the plan, and passes each step's result to `report` with the revision that wrote it, if any.
 pub(super) async fn apply(
     cluster: &Cluster,
-    plan: &mut Spool<Step>,
-    expired_leases: ExpiredLeases,
-    report: &mut impl FnMut(&Step, Option<i64>) -> Result<(), CommandError>,
+    plan: &mut Spool<UndoStep>,
+    expired_leases: ExpiredLeasePolicy,
+    report: &mut impl FnMut(&UndoStep, Option<i64>) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
-    let (mut batches, mut stage, mut pause) = (Batches::new(plan)?, 0, Duration::ZERO);
+    let (mut batches, mut stage, mut pause) = (StepBatcher::new(plan)?, 0, Duration::ZERO);
     while let Some(batch) = batches.read()? {
         if std::mem::replace(&mut stage, batch[0].stage) != batch[0].stage {
             tokio::time::sleep(std::mem::take(&mut pause)).await;
         }
-        let (writes, others): (Vec<_>, Vec<_>) = batch.into_iter().partition(Step::is_write);
+        let (writes, others): (Vec<_>, Vec<_>) = batch.into_iter().partition(UndoStep::is_write);
         others.iter().try_for_each(|step| report(step, None))?;
         pause = writes
             .iter()
@@ -109,14 +112,14 @@ pub(super) async fn apply(
 }
 
 /// The executed steps, each with the revision that wrote it.
-type Results = Vec<(Step, Option<i64>)>;
+type StepResults = Vec<(UndoStep, Option<i64>)>;
 
 /// Applies the steps in order, in as few transactions as possible. On error, the results are partial.
 async fn apply_group(
     cluster: &Cluster,
-    steps: &[Step],
-    expired_leases: ExpiredLeases,
-) -> (Results, Result<(), CommandError>) {
+    steps: &[UndoStep],
+    expired_leases: ExpiredLeasePolicy,
+) -> (StepResults, Result<(), CommandError>) {
     let (mut pending, mut results) = (vec![steps.to_vec()], Vec::new());
     while let Some(mut steps) = pending.pop() {
         let Err(error) = transact(cluster, &steps, &mut results).await else {
@@ -140,7 +143,7 @@ async fn apply_group(
                 },
                 false => {
                     let reason = "too large for a guarded write; raise the server's --max-request-bytes";
-                    results.push((step.instead(Action::Fail, reason), None));
+                    results.push((step.instead(UndoAction::Fail, reason), None));
                 }
             }
         }
@@ -148,8 +151,12 @@ async fn apply_group(
     (results, Ok(()))
 }
 
-async fn transact(cluster: &Cluster, steps: &[Step], results: &mut Results) -> Result<(), CommandError> {
-    let guarded = |step: &Step| {
+async fn transact(
+    cluster: &Cluster,
+    steps: &[UndoStep],
+    results: &mut StepResults,
+) -> Result<(), CommandError> {
+    let guarded = |step: &UndoStep| {
         operation(Request::RequestTxn(TxnRequest {
             compare: vec![has_revision(&step.key, step.guard)],
             success: vec![write(step, step.value.clone())],
@@ -167,7 +174,7 @@ async fn transact(cluster: &Cluster, steps: &[Step], results: &mut Results) -> R
     }
     if !rejected.is_empty() {
         let current = read(cluster, rejected.iter().map(|step| &step.key)).await?;
-        let settle = |(step, current): (&Step, Option<KeyValue>)| {
+        let settle = |(step, current): (&UndoStep, Option<KeyValue>)| {
             (step.clone().after_failed_guard(current.as_ref()), None)
         };
         results.extend(rejected.into_iter().zip(current).map(settle));
@@ -226,10 +233,10 @@ fn has_revision(key: &Bytes, mod_revision: i64) -> Compare {
     }
 }
 
-fn write(step: &Step, value: Bytes) -> RequestOp {
+fn write(step: &UndoStep, value: Bytes) -> RequestOp {
     let key = step.key.clone();
     operation(match step.action() {
-        Action::Delete => Request::RequestDeleteRange(DeleteRangeRequest {
+        UndoAction::Delete => Request::RequestDeleteRange(DeleteRangeRequest {
             key,
             ..DeleteRangeRequest::default()
         }),
@@ -259,16 +266,16 @@ pub(super) fn is_denied(error: &CommandError) -> bool {
 }
 
 /// Splits a plan into single-stage batches, at group boundaries where possible.
-struct Batches<'a> {
-    plan: &'a mut Spool<Step>,
+struct StepBatcher<'a> {
+    plan: &'a mut Spool<UndoStep>,
     /// Steps that were read and belong to the next batch.
-    held: Vec<Step>,
+    held: Vec<UndoStep>,
     /// Whether this is the first pass over the plan, which yields only the steps that free space.
     is_freeing: bool,
 }
 
-impl<'a> Batches<'a> {
-    fn new(plan: &'a mut Spool<Step>) -> Result<Self, CommandError> {
+impl<'a> StepBatcher<'a> {
+    fn new(plan: &'a mut Spool<UndoStep>) -> Result<Self, CommandError> {
         plan.seek(0)?;
         Ok(Self {
             plan,
@@ -277,7 +284,7 @@ impl<'a> Batches<'a> {
         })
     }
 
-    fn next_step(&mut self) -> Result<Option<Step>, CommandError> {
+    fn next_step(&mut self) -> Result<Option<UndoStep>, CommandError> {
         loop {
             match self.plan.read()? {
                 Some(step) if step.frees_space != self.is_freeing => {}
@@ -290,9 +297,9 @@ impl<'a> Batches<'a> {
         }
     }
 
-    fn read(&mut self) -> Result<Option<Vec<Step>>, CommandError> {
+    fn read(&mut self) -> Result<Option<Vec<UndoStep>>, CommandError> {
         // A key appears in the guard and in the write.
-        let size = |step: &Step| 2 * step.key.len() + step.value.len();
+        let size = |step: &UndoStep| 2 * step.key.len() + step.value.len();
         let mut batch = std::mem::take(&mut self.held);
         let mut bytes: usize = batch.iter().map(size).sum();
         while let Some(step) = self.next_step()? {
@@ -302,7 +309,8 @@ impl<'a> Batches<'a> {
                 .last()
                 .is_some_and(|last| is_full || last.stage != step.stage)
             {
-                let is_other = |earlier: &Step| (earlier.stage, earlier.group) != (step.stage, step.group);
+                let is_other =
+                    |earlier: &UndoStep| (earlier.stage, earlier.group) != (step.stage, step.group);
                 let cut = batch
                     .iter()
                     .rposition(is_other)
@@ -326,18 +334,18 @@ mod tests {
     fn batch_sizes(runs: &[(usize, u32, u64, usize)]) -> Vec<usize> {
         let mut plan = SpoolWriter::new();
         for &(count, stage, group, bytes) in runs {
-            let step = Step {
+            let step = UndoStep {
                 stage,
                 group,
                 value: vec![0; bytes].into(),
-                ..Step::default()
+                ..UndoStep::default()
             };
             for _ in 0..count {
                 plan.push(&step).unwrap();
             }
         }
         let mut plan = plan.finish().unwrap();
-        let mut batches = Batches::new(&mut plan).unwrap();
+        let mut batches = StepBatcher::new(&mut plan).unwrap();
         std::iter::from_fn(|| batches.read().unwrap())
             .map(|batch| batch.len())
             .collect()

@@ -7,12 +7,12 @@ use almadia_client::error::CommandError;
 use almadia_kube::{Layout, NAMESPACES, ObjectKey};
 
 use super::kubernetes::NamedObject;
-use super::request::{Request, Subject};
-use super::revisions::{self, Interval};
-use super::step::{ExpiredLeases, LiveLeases};
+use super::request::{UndoRequest, UndoSelection};
+use super::revisions::{self, RevisionInterval};
+use super::step::{ExpiredLeasePolicy, LiveLeasePolicy};
 use crate::kube::object::ObjectArguments;
 use crate::source::selection::SelectionArguments;
-use crate::source::{Source, SourceArguments};
+use crate::source::{HistorySource, SourceArguments};
 
 /// The API server's default key prefix.
 pub(super) const KUBERNETES_PREFIX: &str = "/registry";
@@ -78,10 +78,10 @@ pub(super) struct KeyOptions {
     pub delete_created: bool,
     /// What to do with a key whose lease has expired or was revoked.
     #[arg(long, value_name = "POLICY", value_enum, default_value = "skip")]
-    pub expired_leases: ExpiredLeases,
+    pub expired_leases: ExpiredLeasePolicy,
     /// Undo only the keys that these revisions wrote, such as 12-15,17. A key that changed again is a conflict.
     #[arg(long, value_name = "REVISIONS", value_delimiter = ',', value_parser = revisions::parse_interval)]
-    pub written_in: Vec<Interval>,
+    pub written_in: Vec<RevisionInterval>,
 }
 
 /// The flags of both commands.
@@ -93,7 +93,7 @@ pub(super) struct CommonArguments {
     pub source: SourceArguments,
     /// What to do with a key that a live lease holds or has held, such as a lock or a leader key.
     #[arg(long, value_name = "POLICY", value_enum, default_value = "skip")]
-    pub live_leases: LiveLeases,
+    pub live_leases: LiveLeasePolicy,
     /// Also write the Kubernetes objects that would be kept although they differ, such as a Secret that was created again.
     #[arg(long)]
     pub overwrite: bool,
@@ -117,9 +117,9 @@ pub(super) struct CommonArguments {
 }
 
 impl UndoArguments {
-    pub(super) fn request(&self) -> Result<Request<'_>, CommandError> {
+    pub(super) fn request(&self) -> Result<UndoRequest<'_>, CommandError> {
         let layout = Layout::new(&self.kubernetes_prefix);
-        Ok(Request {
+        Ok(UndoRequest {
             subject: self.subject(&layout)?,
             prefix: self.kubernetes_prefix.clone(),
             layout,
@@ -128,9 +128,9 @@ impl UndoArguments {
         })
     }
 
-    fn subject(&self, layout: &Layout) -> Result<Subject, CommandError> {
+    fn subject(&self, layout: &Layout) -> Result<UndoSelection, CommandError> {
         if let Some(given) = &self.kubernetes_namespace {
-            return Ok(Subject::Object(NamedObject {
+            return Ok(UndoSelection::Object(NamedObject {
                 key: layout
                     .key(ObjectKey::new(NAMESPACES, None, namespace_name(given)?))
                     .into(),
@@ -146,15 +146,15 @@ impl UndoArguments {
                 "specify the point to go back to with --to-time or --to-revision",
             ));
         }
-        Ok(Subject::Keys(range))
+        Ok(UndoSelection::Keys(range))
     }
 }
 
 impl KubeUndoArguments {
-    pub(super) async fn request(&self, source: &Source<'_>) -> Result<Request<'_>, CommandError> {
+    pub(super) async fn request(&self, source: &HistorySource<'_>) -> Result<UndoRequest<'_>, CommandError> {
         let layout = self.object.layout();
-        Ok(Request {
-            subject: Subject::Object(NamedObject {
+        Ok(UndoRequest {
+            subject: UndoSelection::Object(NamedObject {
                 key: self.object.key(source).await?,
                 has_dependents: !self.no_dependents,
                 is_deletion_only: false,
@@ -189,13 +189,13 @@ mod tests {
     use clap::Parser;
 
     #[derive(Parser)]
-    struct Line {
+    struct UndoTestCli {
         #[command(flatten)]
         undo: UndoArguments,
     }
 
     fn parse(line: &str) -> UndoArguments {
-        Line::try_parse_from(line.split(' ')).unwrap().undo
+        UndoTestCli::try_parse_from(line.split(' ')).unwrap().undo
     }
 
     #[test]

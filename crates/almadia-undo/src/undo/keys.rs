@@ -3,17 +3,17 @@
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 
-use super::plan::Comparison;
+use super::plan::RangeComparison;
 use super::report::Reporter;
 use super::spool::Spool;
 use super::state::{KeyTable, KeyTableBuilder};
-use super::step::{Action, CHANGED, CHANGED_AGAIN, Step};
+use super::step::{CHANGED, CHANGED_AGAIN, UndoAction, UndoStep};
 use super::{apply, current_header, revisions};
 
 /// The plan for a range of keys.
 pub(super) struct KeyPlan {
-    pub comparison: Comparison,
-    pub steps: Spool<Step>,
+    pub comparison: RangeComparison,
+    pub steps: Spool<UndoStep>,
 }
 
 impl KeyPlan {
@@ -26,7 +26,7 @@ impl KeyPlan {
         reporter: &mut Reporter,
     ) -> Result<(), CommandError> {
         let mut reported = KeyTableBuilder::new();
-        let mut report = |step: &Step, revision| {
+        let mut report = |step: &UndoStep, revision| {
             reported.insert(&step.key, step.action.into())?;
             reporter.step(step, revision)
         };
@@ -38,7 +38,7 @@ impl KeyPlan {
         )
         .await?;
         let (range, steps) = (&self.comparison.range, &mut self.steps);
-        if reporter.count(Action::Done) > 0
+        if reporter.count(UndoAction::Done) > 0
             && !revisions::recover(cluster, range, steps, started_after, &mut reporter.revisions).await?
         {
             let note = "The writes of an earlier run are compacted, so the reverse command leaves them out.";
@@ -59,9 +59,11 @@ impl KeyPlan {
         while let Some(step) = remaining.read()? {
             let action = reported
                 .get(&step.key)?
-                .and_then(|action| Action::try_from(action as i32).ok());
+                .and_then(|action| UndoAction::try_from(action as i32).ok());
             let reason = match action {
-                Some(Action::Keep | Action::Skip | Action::Conflict | Action::Fail) => continue,
+                Some(UndoAction::Keep | UndoAction::Skip | UndoAction::Conflict | UndoAction::Fail) => {
+                    continue;
+                }
                 Some(written) => {
                     reporter.retract(written);
                     CHANGED_AGAIN
@@ -69,8 +71,8 @@ impl KeyPlan {
                 None => CHANGED,
             };
             match step.action() {
-                Action::Keep | Action::Skip => reporter.step(&step, None)?,
-                _ => reporter.step(&step.instead(Action::Conflict, reason), None)?,
+                UndoAction::Keep | UndoAction::Skip => reporter.step(&step, None)?,
+                _ => reporter.step(&step.instead(UndoAction::Conflict, reason), None)?,
             }
         }
         reporter.verified_revision = Some(revision);

@@ -17,7 +17,7 @@ mod state;
 mod step;
 
 use almadia_archive::key_range::{is_within, overlaps};
-use almadia_archive::point::{Target, format_point, format_time, now_ms};
+use almadia_archive::point::{RequestedPoint, format_point, format_time, now_ms};
 use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::global::Output;
@@ -28,20 +28,20 @@ use almadia_proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use bytes::Bytes;
 
 use crate::history::diff::printable;
-use crate::source::{Point, Source};
+use crate::source::{HistoryPoint, HistorySource};
 pub(crate) use arguments::KubeUndoArguments;
 pub use arguments::UndoArguments;
 use keys::KeyPlan;
-use kubernetes::undo_point::Search;
+use kubernetes::undo_point::UndoPointFinder;
 use kubernetes::{ObjectPlan, UndoTarget};
-use plan::{Comparison, Differences};
+use plan::{RangeComparison, RangeDiff};
 use report::Reporter;
 pub(crate) use report::shell_word;
-use request::{Request, Subject};
+use request::{UndoRequest, UndoSelection};
 use saved::{PlanFile, SavedPlan};
 use spool::Spool;
 use state::StateBuilder;
-use step::{Action, Rules, Step};
+use step::{UndoAction, UndoPolicy, UndoStep};
 
 /// Runs the command and returns its exit code.
 pub(crate) async fn run(
@@ -50,7 +50,7 @@ pub(crate) async fn run(
     output: Output,
 ) -> Result<u8, CommandError> {
     let request = arguments.request()?;
-    let source = Source::open(&request.common.source, cluster, request.common.point.timeline).await?;
+    let source = HistorySource::open(&request.common.source, cluster, request.common.point.timeline).await?;
     execute(request, source, cluster, output).await
 }
 
@@ -60,13 +60,14 @@ pub(crate) async fn run_kube(
     cluster: &Cluster,
     output: Output,
 ) -> Result<u8, CommandError> {
-    let source = Source::open(&arguments.common.source, cluster, arguments.common.point.timeline).await?;
+    let source =
+        HistorySource::open(&arguments.common.source, cluster, arguments.common.point.timeline).await?;
     execute(arguments.request(&source).await?, source, cluster, output).await
 }
 
 async fn execute<'a>(
-    request: Request<'a>,
-    mut source: Source<'a>,
+    request: UndoRequest<'a>,
+    mut source: HistorySource<'a>,
     cluster: &'a Cluster,
     output: Output,
 ) -> Result<u8, CommandError> {
@@ -82,7 +83,7 @@ async fn execute<'a>(
         )));
     }
     source.restrict_to(cluster, header.cluster_id).await?;
-    let mut undo = Undo {
+    let mut undo = UndoRun {
         file: PlanFile::new(request.identity(header.cluster_id)),
         reporter: Reporter::new(output, arguments.yes),
         request,
@@ -91,7 +92,7 @@ async fn execute<'a>(
     };
     let (point, plan) = undo.choose_revisions(header.revision).await?;
     undo.reject_later_deletion(&plan, header.revision).await?;
-    if let Subject::Object(named) = &mut undo.request.subject {
+    if let UndoSelection::Object(named) = &mut undo.request.subject {
         named.has_dependents &= !plan.is_object_only;
     }
     let mut work = undo.work(point, &plan).await?;
@@ -126,30 +127,33 @@ fn single(key: &Bytes) -> KeyRange {
 }
 
 /// The writes of one run. A range can contain both plain keys and Kubernetes objects.
-struct Work {
+struct PlannedWrites {
     keys: Option<KeyPlan>,
     objects: Option<ObjectPlan>,
 }
 
-impl Work {
-    fn steps(&mut self) -> impl Iterator<Item = &mut Spool<Step>> {
+impl PlannedWrites {
+    fn steps(&mut self) -> impl Iterator<Item = &mut Spool<UndoStep>> {
         let keys = self.keys.iter_mut().map(|keys| &mut keys.steps);
         keys.chain(self.objects.iter_mut().map(ObjectPlan::steps))
     }
 }
 
 /// One run of the command.
-struct Undo<'a> {
-    request: Request<'a>,
+struct UndoRun<'a> {
+    request: UndoRequest<'a>,
     cluster: &'a Cluster,
-    source: Source<'a>,
+    source: HistorySource<'a>,
     file: PlanFile,
     reporter: Reporter,
 }
 
-impl Undo<'_> {
+impl UndoRun<'_> {
     /// Takes the revisions of the plan from an earlier run of the same command, or else from the arguments.
-    async fn choose_revisions(&mut self, current_revision: i64) -> Result<(Point, SavedPlan), CommandError> {
+    async fn choose_revisions(
+        &mut self,
+        current_revision: i64,
+    ) -> Result<(HistoryPoint, SavedPlan), CommandError> {
         let arguments = self.request.common;
         let saved = self.file.load().filter(|saved| {
             let is_wanted = !arguments.replan && arguments.plan_revision.is_none();
@@ -159,7 +163,7 @@ impl Undo<'_> {
         });
         if let Some(saved) = saved {
             let resolved = self
-                .resolve(Target::Revision(saved.to_revision), saved.timeline)
+                .resolve(RequestedPoint::Revision(saved.to_revision), saved.timeline)
                 .await;
             // With another flag, such as --from, the same words would make a new plan.
             let point = resolved.inspect_err(|_| {
@@ -178,14 +182,14 @@ impl Undo<'_> {
         let mut is_object_only = false;
         let point = match (arguments.point.target(), &self.request.subject) {
             (Ok(Some(target)), _) => self.resolve(target, None).await?,
-            (Ok(None), Subject::Object(named)) => {
+            (Ok(None), UndoSelection::Object(named)) => {
                 let moment = self.search(current_revision).find(named).await?;
                 is_object_only = !moment.is_deletion;
                 self.reporter.notes.extend(moment.notes);
-                self.resolve(Target::Revision(moment.revision), moment.timeline)
+                self.resolve(RequestedPoint::Revision(moment.revision), moment.timeline)
                     .await?
             }
-            (Ok(None), Subject::Keys(_)) => unreachable!("the arguments were checked"),
+            (Ok(None), UndoSelection::Keys(_)) => unreachable!("the arguments were checked"),
             (Err(bad), _) => {
                 let nearest = self.source.nearest(bad.guess).await;
                 return Err(bad.into_error(nearest));
@@ -203,8 +207,8 @@ impl Undo<'_> {
         Ok((point, plan))
     }
 
-    fn search(&self, revision: i64) -> Search<'_> {
-        Search {
+    fn search(&self, revision: i64) -> UndoPointFinder<'_> {
+        UndoPointFinder {
             source: &self.source,
             cluster: self.cluster,
             request: &self.request,
@@ -219,7 +223,7 @@ impl Undo<'_> {
         current_revision: i64,
     ) -> Result<(), CommandError> {
         // A plan with an explicit point needs no event in the history, so finding none is no error.
-        if let Subject::Object(named) = &self.request.subject
+        if let UndoSelection::Object(named) = &self.request.subject
             && plan.plan_revision < current_revision
             && let Some(moment) = self.search(current_revision).find_deletion(named).await?
             && moment.revision >= plan.plan_revision
@@ -235,23 +239,28 @@ impl Undo<'_> {
         Ok(())
     }
 
-    async fn resolve(&mut self, target: Target, mut timeline: Option<u32>) -> Result<Point, CommandError> {
+    async fn resolve(
+        &mut self,
+        target: RequestedPoint,
+        mut timeline: Option<u32>,
+    ) -> Result<HistoryPoint, CommandError> {
         // The archive may not have reached a deletion of a moment ago.
-        if let (Subject::Object(_), Target::Revision(revision)) = (&self.request.subject, target)
+        if let (UndoSelection::Object(_), RequestedPoint::Revision(revision)) =
+            (&self.request.subject, target)
             && self.request.common.point.timeline.is_none()
             && self.source.archive_end().is_some_and(|end| revision > end)
         {
-            (self.source, timeline) = (Source::Live(self.cluster), None);
+            (self.source, timeline) = (HistorySource::Live(self.cluster), None);
         }
         self.source.resolve(target, timeline).await
     }
 
     /// Returns the prefixes excluded from the archive. Fails if they cover all selected keys.
-    async fn excluded(&mut self, point: Point) -> Result<Vec<Bytes>, CommandError> {
+    async fn excluded(&mut self, point: HistoryPoint) -> Result<Vec<Bytes>, CommandError> {
         let range = self.request.range();
         let required = match &self.request.subject {
-            Subject::Keys(range) => range.clone(),
-            Subject::Object(named) => single(&named.key),
+            UndoSelection::Keys(range) => range.clone(),
+            UndoSelection::Object(named) => single(&named.key),
         };
         let excluded = self.source.excluded(point).await?;
         for prefix in excluded.iter().filter(|prefix| overlaps(&range, prefix)) {
@@ -268,10 +277,10 @@ impl Undo<'_> {
         Ok(excluded)
     }
 
-    async fn work(&mut self, point: Point, plan: &SavedPlan) -> Result<Work, CommandError> {
+    async fn work(&mut self, point: HistoryPoint, plan: &SavedPlan) -> Result<PlannedWrites, CommandError> {
         let excluded = self.excluded(point).await?;
         let (request, source) = (&self.request, &self.source);
-        let mut rules = Rules {
+        let mut rules = UndoPolicy {
             deletes_created: request.keys.delete_created,
             expired_leases: request.keys.expired_leases,
             live_leases: request.common.live_leases,
@@ -280,13 +289,13 @@ impl Undo<'_> {
             plan_revision: plan.plan_revision,
         };
         let (keys, goal) = match &request.subject {
-            Subject::Object(named) => (None, Some(UndoTarget::Named(named.clone()))),
-            Subject::Keys(range) => {
+            UndoSelection::Object(named) => (None, Some(UndoTarget::Named(named.clone()))),
+            UndoSelection::Keys(range) => {
                 let mut state = StateBuilder::new();
                 source
                     .state(point, range, None, &mut |pair| state.push(pair))
                     .await?;
-                let mut comparison = Comparison {
+                let mut comparison = RangeComparison {
                     range: range.clone(),
                     state: state.finish()?,
                     written: revisions::written_keys(source, range, &request.keys.written_in).await?,
@@ -294,7 +303,7 @@ impl Undo<'_> {
                     layout: request.layout.clone(),
                     rules,
                 };
-                let Differences {
+                let RangeDiff {
                     steps,
                     objects,
                     has_keys,
@@ -320,11 +329,11 @@ impl Undo<'_> {
             Some(goal) => Some(ObjectPlan::new(source, self.cluster, request, point, goal, rules).await?),
             None => None,
         };
-        Ok(Work { keys, objects })
+        Ok(PlannedWrites { keys, objects })
     }
 
     /// Prints the plan. Returns the command that applies it, if it writes anything.
-    fn show(&mut self, work: &mut Work, plan: &SavedPlan) -> Result<Option<String>, CommandError> {
+    fn show(&mut self, work: &mut PlannedWrites, plan: &SavedPlan) -> Result<Option<String>, CommandError> {
         for steps in work.steps() {
             while let Some(step) = steps.read()? {
                 self.reporter.step(&step, None)?;
@@ -345,7 +354,7 @@ impl Undo<'_> {
     /// Applies the plan. Returns the command that reverses it, if anything was written.
     async fn apply(
         &mut self,
-        work: &mut Work,
+        work: &mut PlannedWrites,
         mut plan: SavedPlan,
         current_revision: i64,
     ) -> Result<Option<String>, CommandError> {
@@ -383,17 +392,17 @@ impl Undo<'_> {
         Ok(self.reverse_command(work))
     }
 
-    fn reverse_command(&mut self, work: &Work) -> Option<String> {
+    fn reverse_command(&mut self, work: &PlannedWrites) -> Option<String> {
         let exact = self.request.reverse_command(&self.reporter)?;
         match (&self.request.subject, &work.objects) {
             // Only Kubernetes can remove the objects together with what its controllers have made for them.
-            (Subject::Object(named), Some(objects)) if objects.has_restored(&named.key) => {
+            (UndoSelection::Object(named), Some(objects)) if objects.has_restored(&named.key) => {
                 let note = "Deleting the object again also deletes dependents that are created later.";
                 self.reporter.notes.push(note.to_owned());
                 self.request.delete_command()
             }
             // Deleting such a namespace would also delete the objects that this undo has not touched.
-            (Subject::Object(named), _) if named.has_dependents && self.request.is_namespace() => Some(
+            (UndoSelection::Object(named), _) if named.has_dependents && self.request.is_namespace() => Some(
                 "# the namespace existed already: delete only the restored objects, with kubectl".to_owned(),
             ),
             _ => Some(exact),
@@ -405,7 +414,7 @@ impl Undo<'_> {
         if self.request.is_namespace() && !plan.is_object_only {
             self.reporter.notes.push(kubernetes::LIMITS.to_owned());
         }
-        if self.reporter.count(Action::Conflict) == 0 {
+        if self.reporter.count(UndoAction::Conflict) == 0 {
             return;
         }
         let note = "Keys in conflict are left as they are; 'almadia history KEY' shows who changed one.";
@@ -419,7 +428,7 @@ impl Undo<'_> {
     }
 }
 
-fn no_match(range: &KeyRange, point: Point) -> CommandError {
+fn no_match(range: &KeyRange, point: HistoryPoint) -> CommandError {
     CommandError::failed(format!(
         "no key matches {}, neither at revision {} nor now; check the spelling{}, or find the point with 'almadia history'",
         printable(&range.key),

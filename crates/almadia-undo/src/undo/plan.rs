@@ -14,14 +14,14 @@ use bytes::Bytes;
 use super::kubernetes::is_object;
 use super::spool::{Spool, SpoolWriter};
 use super::state::KeyTable;
-use super::step::{Action, Rules, Step, decide};
-use crate::source::pager::Pager;
+use super::step::{UndoAction, UndoPolicy, UndoStep, decide};
+use crate::source::pager::RangePager;
 
 /// Maximum size of the lease cache, which is cleared when full.
 const CACHED_LEASES_MAX: usize = 100_000;
 
 /// The inputs for comparing a key range's earlier and current states.
-pub(super) struct Comparison {
+pub(super) struct RangeComparison {
     pub range: KeyRange,
     /// The earlier state of the range.
     pub state: Spool<KeyValue>,
@@ -31,25 +31,25 @@ pub(super) struct Comparison {
     pub excluded: Vec<Bytes>,
     /// The Kubernetes key layout. Each object is written in its own revision, which becomes its resource version.
     pub layout: Layout,
-    pub rules: Rules,
+    pub rules: UndoPolicy,
 }
 
 /// The result of a comparison.
-pub(super) struct Differences {
+pub(super) struct RangeDiff {
     /// The steps, in key order.
-    pub steps: Spool<Step>,
+    pub steps: Spool<UndoStep>,
     /// The keys of Kubernetes objects, which are planned separately.
     pub objects: BTreeSet<Bytes>,
     /// Whether any selected key exists in one of the two states.
     pub has_keys: bool,
 }
 
-impl Comparison {
+impl RangeComparison {
     /// Compares the earlier state with the cluster at `revision`.
-    pub async fn with(&mut self, cluster: &Cluster, revision: i64) -> Result<Differences, CommandError> {
+    pub async fn with(&mut self, cluster: &Cluster, revision: i64) -> Result<RangeDiff, CommandError> {
         self.state.seek(0)?;
         self.written.iter_mut().try_for_each(KeyTable::rewind)?;
-        let mut pager = Pager::new(cluster, &self.range, revision, false);
+        let mut pager = RangePager::new(cluster, &self.range, revision, false);
         let (mut next_earlier, mut next_current) = (self.state.read()?, pager.next_or_newer().await?);
         let (mut steps, mut leases, mut group, mut has_keys) = (SpoolWriter::new(), HashMap::new(), 0, false);
         let mut objects = BTreeSet::new();
@@ -92,7 +92,10 @@ impl Comparison {
                 continue;
             };
             if step.is_write() && written.flatten().is_some_and(|guard| guard != step.guard) {
-                step = step.instead(Action::Conflict, "changed after the revisions of --written-in");
+                step = step.instead(
+                    UndoAction::Conflict,
+                    "changed after the revisions of --written-in",
+                );
             }
             if key.starts_with(self.layout.prefix().as_bytes()) {
                 group += 1;
@@ -100,7 +103,7 @@ impl Comparison {
             }
             steps.push(&step.noting_archive_end(self.rules.archive_end))?;
         }
-        Ok(Differences {
+        Ok(RangeDiff {
             steps: steps.finish()?,
             objects,
             has_keys,

@@ -9,7 +9,7 @@ use almadia_client::output::{insert_bytes, print_on};
 use serde_json::{Map, json};
 
 use super::saved::SavedPlan;
-use super::step::{Action, Step};
+use super::step::{UndoAction, UndoStep};
 use crate::history::diff::printable;
 
 /// Labels indexed by action: name, summary field, text in a plan, and text in a result.
@@ -54,25 +54,25 @@ impl Reporter {
     }
 
     /// The number of steps with this action so far.
-    pub fn count(&self, action: Action) -> u64 {
+    pub fn count(&self, action: UndoAction) -> u64 {
         self.counts[action as usize]
     }
 
     /// Returns the number of write steps reported so far.
     pub fn write_count(&self) -> u64 {
-        self.counts[..=Action::Delete as usize].iter().sum()
+        self.counts[..=UndoAction::Delete as usize].iter().sum()
     }
 
     /// Decrements the count for a key that is about to be reported again.
-    pub fn retract(&mut self, action: Action) {
+    pub fn retract(&mut self, action: UndoAction) {
         self.counts[action as usize] -= 1;
     }
 
     /// Prints a step, with the revision that wrote it. Values are never printed.
-    pub fn step(&mut self, step: &Step, revision: Option<i64>) -> Result<(), CommandError> {
+    pub fn step(&mut self, step: &UndoStep, revision: Option<i64>) -> Result<(), CommandError> {
         self.counts[step.action() as usize] += 1;
         self.revisions.extend(revision);
-        self.has_leases |= step.lease != 0 && (step.is_write() || step.action() == Action::Done);
+        self.has_leases |= step.lease != 0 && (step.is_write() || step.action() == UndoAction::Done);
         if !step.advice.is_empty() && !self.notes.contains(&step.advice) {
             self.notes.push(step.advice.clone());
         }
@@ -97,11 +97,11 @@ impl Reporter {
         let shown = counted
             .clone()
             .enumerate()
-            .filter(|(at, (_, count))| *at <= Action::Revert as usize || *count > 0);
+            .filter(|(at, (_, count))| *at <= UndoAction::Revert as usize || *count > 0);
         let column = if self.is_applied { 3 } else { 2 };
         let shown = Vec::from_iter(shown.map(|(_, (words, count))| format!("{count} {}", words[column])));
         let point = almadia_archive::point::format_point(plan.to_revision, plan.to_time_ms);
-        let is_incomplete = self.count(Action::Conflict) + self.count(Action::Fail) > 0;
+        let is_incomplete = self.count(UndoAction::Conflict) + self.count(UndoAction::Fail) > 0;
         let (title, field, introduction) = match self.is_applied {
             true => (
                 if is_incomplete {

@@ -10,14 +10,14 @@ use super::kubernetes::{NamedObject, registry};
 use super::report::{Reporter, shell_word};
 use super::revisions;
 use super::saved::SavedPlan;
-use super::step::{ExpiredLeases, LiveLeases};
+use super::step::{ExpiredLeasePolicy, LiveLeasePolicy};
 use crate::history::diff::printable;
 
 const OVERWRITE_LEASES: &str = "--live-leases overwrite";
 
 /// The checked arguments of `almadia undo` or `almadia kube undo`.
-pub(super) struct Request<'a> {
-    pub subject: Subject,
+pub(super) struct UndoRequest<'a> {
+    pub subject: UndoSelection,
     /// The raw `--kubernetes-prefix` value, and the key layout derived from it.
     pub prefix: String,
     pub layout: Layout,
@@ -26,7 +26,7 @@ pub(super) struct Request<'a> {
 }
 
 /// The keys that an undo targets.
-pub(super) enum Subject {
+pub(super) enum UndoSelection {
     Keys(KeyRange),
     Object(NamedObject),
 }
@@ -40,20 +40,20 @@ pub(super) fn describe(layout: &Layout, key: &[u8]) -> String {
     printable(name.as_ref().map_or(key, String::as_bytes))
 }
 
-impl Request<'_> {
+impl UndoRequest<'_> {
     /// A range that includes all keys of the subject.
     pub fn range(&self) -> KeyRange {
         match &self.subject {
-            Subject::Keys(range) => range.clone(),
-            Subject::Object(_) => registry(&self.layout),
+            UndoSelection::Keys(range) => range.clone(),
+            UndoSelection::Object(_) => registry(&self.layout),
         }
     }
 
     /// Describes the subject for display.
     pub fn describe(&self) -> String {
         match &self.subject {
-            Subject::Keys(range) => printable(&range.key),
-            Subject::Object(named) => describe(&self.layout, &named.key),
+            UndoSelection::Keys(range) => printable(&range.key),
+            UndoSelection::Object(named) => describe(&self.layout, &named.key),
         }
     }
 
@@ -105,7 +105,7 @@ impl Request<'_> {
         let mut flags = vec![format!("--to-revision {}", reporter.revisions.first()? - 1)];
         flags.extend(revisions::flags(&revisions::intervals(&reporter.revisions)));
         flags.push("--delete-created".to_owned());
-        let has_leases = reporter.has_leases || self.common.live_leases == LiveLeases::Overwrite;
+        let has_leases = reporter.has_leases || self.common.live_leases == LiveLeasePolicy::Overwrite;
         flags.extend(has_leases.then(|| OVERWRITE_LEASES.to_owned()));
         flags.extend(self.common.overwrite.then(|| "--overwrite".to_owned()));
         Some(self.range_command(&flags))
@@ -121,8 +121,8 @@ impl Request<'_> {
 
     fn object(&self) -> Option<ObjectKey<'_>> {
         match &self.subject {
-            Subject::Keys(_) => None,
-            Subject::Object(named) => self.layout.parse(&named.key),
+            UndoSelection::Keys(_) => None,
+            UndoSelection::Object(named) => self.layout.parse(&named.key),
         }
     }
 
@@ -137,13 +137,13 @@ impl Request<'_> {
         let switches = [
             (self.keys.delete_created, "--delete-created"),
             (
-                self.keys.expired_leases == ExpiredLeases::Detach,
+                self.keys.expired_leases == ExpiredLeasePolicy::Detach,
                 "--expired-leases detach",
             ),
-            (common.live_leases == LiveLeases::Overwrite, OVERWRITE_LEASES),
+            (common.live_leases == LiveLeasePolicy::Overwrite, OVERWRITE_LEASES),
             (common.overwrite, "--overwrite"),
             (
-                matches!(&self.subject, Subject::Object(named) if !named.has_dependents),
+                matches!(&self.subject, UndoSelection::Object(named) if !named.has_dependents),
                 "--no-dependents",
             ),
         ];
@@ -180,7 +180,7 @@ impl Request<'_> {
 
     fn command(&self, flags: &[String]) -> String {
         match (&self.subject, self.object()) {
-            (Subject::Object(named), Some(object)) if named.is_deletion_only => {
+            (UndoSelection::Object(named), Some(object)) if named.is_deletion_only => {
                 format!(
                     "almadia undo --kubernetes-namespace {} {}",
                     object.name,

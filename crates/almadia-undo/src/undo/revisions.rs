@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::ops::{ControlFlow, RangeInclusive};
 
-use almadia_archive::point::{self, Target};
+use almadia_archive::point::{self, RequestedPoint};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
@@ -12,17 +12,17 @@ use almadia_proto::mvccpb::KeyValue;
 
 use super::spool::Spool;
 use super::state::{KeyTable, KeyTableBuilder};
-use super::step::{Action, Step};
-use crate::source::{Item, Query, Source};
+use super::step::{UndoAction, UndoStep};
+use crate::source::{HistoryItem, HistoryQuery, HistorySource};
 
 /// Maximum number of intervals per flag, because Linux limits each argument to 128 KiB.
 const FLAG_INTERVALS_MAX: usize = 2000;
 
 /// An inclusive range of revisions.
-pub(super) type Interval = RangeInclusive<i64>;
+pub(super) type RevisionInterval = RangeInclusive<i64>;
 
 /// Parses `7` or `7-9`.
-pub(super) fn parse_interval(text: &str) -> Result<Interval, &'static str> {
+pub(super) fn parse_interval(text: &str) -> Result<RevisionInterval, &'static str> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let interval = point::revision(first)?..=point::revision(last)?;
     match interval.is_empty() {
@@ -32,8 +32,8 @@ pub(super) fn parse_interval(text: &str) -> Result<Interval, &'static str> {
 }
 
 /// The flags that select these revisions.
-pub(super) fn flags(intervals: &[Interval]) -> impl Iterator<Item = String> {
-    let format = |interval: &Interval| match (interval.start(), interval.end()) {
+pub(super) fn flags(intervals: &[RevisionInterval]) -> impl Iterator<Item = String> {
+    let format = |interval: &RevisionInterval| match (interval.start(), interval.end()) {
         (first, last) if first == last => first.to_string(),
         (first, last) => format!("{first}-{last}"),
     };
@@ -47,16 +47,19 @@ pub(super) fn flags(intervals: &[Interval]) -> impl Iterator<Item = String> {
 }
 
 /// Merges consecutive revisions into intervals.
-pub(super) fn intervals(revisions: &BTreeSet<i64>) -> Vec<Interval> {
+pub(super) fn intervals(revisions: &BTreeSet<i64>) -> Vec<RevisionInterval> {
     let revisions = Vec::from_iter(revisions.iter().copied());
     let runs = revisions.chunk_by(|one, next| one + 1 == *next);
     runs.map(|run| run[0]..=run[run.len() - 1]).collect()
 }
 
 /// Returns an O(log n) predicate for whether a revision is in any of the intervals, which may overlap.
-fn contained_in(intervals: &[Interval]) -> impl Fn(i64) -> bool {
-    let (mut starts, mut ends): (Vec<i64>, Vec<i64>) =
-        intervals.iter().cloned().map(Interval::into_inner).unzip();
+fn contained_in(intervals: &[RevisionInterval]) -> impl Fn(i64) -> bool {
+    let (mut starts, mut ends): (Vec<i64>, Vec<i64>) = intervals
+        .iter()
+        .cloned()
+        .map(RevisionInterval::into_inner)
+        .unzip();
     starts.sort_unstable();
     ends.sort_unstable();
     move |revision| {
@@ -65,8 +68,8 @@ fn contained_in(intervals: &[Interval]) -> impl Fn(i64) -> bool {
 }
 
 /// Builds a query for the keys' changes and values in these revisions.
-pub(super) fn query(range: &KeyRange, revisions: Interval) -> Query {
-    Query {
+pub(super) fn query(range: &KeyRange, revisions: RevisionInterval) -> HistoryQuery {
+    HistoryQuery {
         keys: Some(range.clone()),
         events: false,
         first_revision: *revisions.start(),
@@ -80,19 +83,19 @@ pub(super) fn query(range: &KeyRange, revisions: Interval) -> Query {
 
 /// Passes each change in the revisions to `visit`. Returns whether the source had all of them.
 pub(super) async fn visit_changes(
-    source: &Source<'_>,
+    source: &HistorySource<'_>,
     range: &KeyRange,
-    revisions: Interval,
+    revisions: RevisionInterval,
     mut visit: impl FnMut(&KeyValue) -> Result<(), CommandError>,
 ) -> Result<bool, CommandError> {
     let mut is_complete = true;
-    let mut visit = |item: Item<'_>| {
+    let mut visit = |item: HistoryItem<'_>| {
         match item {
-            Item::Revision(revision) if revisions.contains(&revision.revision) => {
+            HistoryItem::Revision(revision) if revisions.contains(&revision.revision) => {
                 let mut pairs = revision.changes.iter().filter_map(|change| change.kv.as_ref());
                 pairs.try_for_each(&mut visit)?;
             }
-            Item::Notice(_) => is_complete = false,
+            HistoryItem::Notice(_) => is_complete = false,
             _ => {}
         }
         Ok(ControlFlow::Continue(()))
@@ -105,9 +108,9 @@ pub(super) async fn visit_changes(
 
 /// Maps each key written in these revisions to a guard that detects later changes. `None` if there are no revisions.
 pub(super) async fn written_keys(
-    source: &Source<'_>,
+    source: &HistorySource<'_>,
     range: &KeyRange,
-    intervals: &[Interval],
+    intervals: &[RevisionInterval],
 ) -> Result<Option<KeyTable>, CommandError> {
     let bounds = || {
         intervals
@@ -123,12 +126,12 @@ pub(super) async fn written_keys(
         true => keys.insert(&pair.key, if pair.version == 0 { 0 } else { pair.mod_revision }),
         false => Ok(()),
     };
-    source.resolve(Target::Revision(last), None).await?;
+    source.resolve(RequestedPoint::Revision(last), None).await?;
     if !visit_changes(source, range, first..=last, collect).await? {
         // The error names the revision that is missing, if it is one of these.
         for revision in bounds() {
             source
-                .resolve(Target::Revision((revision - 1).max(1)), None)
+                .resolve(RequestedPoint::Revision((revision - 1).max(1)), None)
                 .await?;
         }
     }
@@ -140,7 +143,7 @@ pub(super) async fn written_keys(
 pub(super) async fn recover(
     cluster: &Cluster,
     range: &KeyRange,
-    steps: &mut Spool<Step>,
+    steps: &mut Spool<UndoStep>,
     after: i64,
     written: &mut BTreeSet<i64>,
 ) -> Result<bool, CommandError> {
@@ -150,7 +153,7 @@ pub(super) async fn recover(
         if step.is_write() {
             planned.insert(
                 hasher.hash_one(&step.key),
-                hasher.hash_one((&step.value, step.action() == Action::Delete)),
+                hasher.hash_one((&step.value, step.action() == UndoAction::Delete)),
             );
         }
     }
@@ -167,7 +170,13 @@ pub(super) async fn recover(
         }
         Ok(())
     };
-    let is_complete = visit_changes(&Source::Live(cluster), range, after + 1..=i64::MAX, classify).await?;
+    let is_complete = visit_changes(
+        &HistorySource::Live(cluster),
+        range,
+        after + 1..=i64::MAX,
+        classify,
+    )
+    .await?;
     written.append(&mut found);
     Ok(is_complete)
 }

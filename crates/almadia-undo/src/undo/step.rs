@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 /// The action that an undo takes on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
-pub(super) enum Action {
+pub(super) enum UndoAction {
     /// Recreates a deleted key.
     Restore = 0,
     /// Reverts a changed key to its earlier value.
@@ -26,8 +26,8 @@ pub(super) enum Action {
 
 /// One step of a plan.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Step {
-    #[prost(enumeration = "Action", tag = "1")]
+pub(super) struct UndoStep {
+    #[prost(enumeration = "UndoAction", tag = "1")]
     pub action: i32,
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
@@ -62,7 +62,7 @@ pub(super) struct Step {
 
 /// The values of `--expired-leases`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum ExpiredLeases {
+pub(super) enum ExpiredLeasePolicy {
     /// Do not restore the key.
     #[default]
     Skip,
@@ -72,7 +72,7 @@ pub(super) enum ExpiredLeases {
 
 /// The values of `--live-leases`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum LiveLeases {
+pub(super) enum LiveLeasePolicy {
     /// Do not take the key from its holder, and do not give it back to a former holder.
     Skip,
     /// Undo it like any other key. Two processes may then believe that they hold the same lock.
@@ -81,10 +81,10 @@ pub(super) enum LiveLeases {
 
 /// The options that determine the action for a key.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rules {
+pub(super) struct UndoPolicy {
     pub deletes_created: bool,
-    pub expired_leases: ExpiredLeases,
-    pub live_leases: LiveLeases,
+    pub expired_leases: ExpiredLeasePolicy,
+    pub live_leases: LiveLeasePolicy,
     /// Whether existing Kubernetes objects are always reverted to their earlier content.
     pub overwrites: bool,
     /// The cluster's last revision in the archive.
@@ -106,9 +106,9 @@ pub(super) const LOCK_ADVICE: &str = "Keys of live leases may be locks or leader
 const EXPIRED_ADVICE: &str =
     "Keys whose lease is gone are skipped; --expired-leases detach restores them without a lease.";
 
-impl Step {
+impl UndoStep {
     /// A step without a value or a guard.
-    pub fn new(key: &Bytes, action: Action, reason: &str) -> Self {
+    pub fn new(key: &Bytes, action: UndoAction, reason: &str) -> Self {
         Self {
             key: key.clone(),
             ..Self::default()
@@ -118,11 +118,11 @@ impl Step {
 
     /// Whether the step changes its key.
     pub fn is_write(&self) -> bool {
-        self.action() <= Action::Delete
+        self.action() <= UndoAction::Delete
     }
 
     /// Replaces the step's action with one that does not write.
-    pub fn instead(self, action: Action, reason: &str) -> Self {
+    pub fn instead(self, action: UndoAction, reason: &str) -> Self {
         Self {
             action: action.into(),
             value: Bytes::new(),
@@ -148,13 +148,13 @@ impl Step {
     }
 
     /// The step for a key whose lease no longer exists.
-    pub fn without_lease(self, policy: ExpiredLeases) -> Self {
+    pub fn without_lease(self, policy: ExpiredLeasePolicy) -> Self {
         let lease = self.lease;
         match policy {
-            ExpiredLeases::Skip => self
-                .instead(Action::Skip, &format!("its lease {lease:x} is gone"))
+            ExpiredLeasePolicy::Skip => self
+                .instead(UndoAction::Skip, &format!("its lease {lease:x} is gone"))
                 .advising(EXPIRED_ADVICE),
-            ExpiredLeases::Detach => Self {
+            ExpiredLeasePolicy::Detach => Self {
                 lease: 0,
                 reason: format!("without its lease {lease:x}, which is gone"),
                 ..self
@@ -165,12 +165,12 @@ impl Step {
     /// The result of a write whose guard failed, given the key's current state.
     pub fn after_failed_guard(self, current: Option<&KeyValue>) -> Self {
         let is_done = match self.action() {
-            Action::Delete => current.is_none(),
+            UndoAction::Delete => current.is_none(),
             _ => current.is_some_and(|pair| pair.value == self.value && pair.lease == self.lease),
         };
         match is_done {
-            true => self.instead(Action::Done, ""),
-            false => self.instead(Action::Conflict, CHANGED),
+            true => self.instead(UndoAction::Done, ""),
+            false => self.instead(UndoAction::Conflict, CHANGED),
         }
     }
 }
@@ -180,8 +180,8 @@ pub(super) fn decide(
     earlier: Option<KeyValue>,
     current: Option<KeyValue>,
     is_lease_gone: bool,
-    rules: Rules,
-) -> Option<Step> {
+    rules: UndoPolicy,
+) -> Option<UndoStep> {
     let action = match (&earlier, &current) {
         (None, None) => return None,
         // An owner that has registered again under a new lease keeps that lease.
@@ -190,9 +190,9 @@ pub(super) fn decide(
         {
             return None;
         }
-        (Some(_), Some(_)) => Action::Revert,
-        (Some(_), None) => Action::Restore,
-        (None, Some(_)) => Action::Delete,
+        (Some(_), Some(_)) => UndoAction::Revert,
+        (Some(_), None) => UndoAction::Restore,
+        (None, Some(_)) => UndoAction::Delete,
     };
     let guard = current.as_ref().map_or(0, |current| current.mod_revision);
     let key = earlier.as_ref().or(current.as_ref())?.key.clone();
@@ -202,26 +202,26 @@ pub(super) fn decide(
     let (value, lease) = earlier
         .map(|earlier| (earlier.value, earlier.lease))
         .unwrap_or_default();
-    let mut step = Step {
+    let mut step = UndoStep {
         action: action.into(),
         key,
         value,
         lease,
         guard,
         frees_space,
-        ..Step::default()
+        ..UndoStep::default()
     };
-    if action == Action::Delete && !rules.deletes_created {
+    if action == UndoAction::Delete && !rules.deletes_created {
         step = step
-            .instead(Action::Keep, "created since")
+            .instead(UndoAction::Keep, "created since")
             .advising(CREATED_ADVICE);
-    } else if let Some(reason) = lock.filter(|_| rules.live_leases == LiveLeases::Skip) {
-        step = step.instead(Action::Skip, &reason).advising(LOCK_ADVICE);
+    } else if let Some(reason) = lock.filter(|_| rules.live_leases == LiveLeasePolicy::Skip) {
+        step = step.instead(UndoAction::Skip, &reason).advising(LOCK_ADVICE);
     } else if is_lease_gone {
         step = step.without_lease(rules.expired_leases);
     }
     Some(match step.is_write() && guard > rules.plan_revision {
-        true => step.instead(Action::Conflict, CHANGED),
+        true => step.instead(UndoAction::Conflict, CHANGED),
         false => step,
     })
 }
@@ -246,18 +246,18 @@ fn lock_reason(
 mod tests {
     use super::*;
 
-    const DEFAULT: Rules = Rules {
+    const DEFAULT: UndoPolicy = UndoPolicy {
         deletes_created: false,
-        expired_leases: ExpiredLeases::Skip,
-        live_leases: LiveLeases::Skip,
+        expired_leases: ExpiredLeasePolicy::Skip,
+        live_leases: LiveLeasePolicy::Skip,
         overwrites: false,
         archive_end: None,
         plan_revision: 10,
     };
-    const THOROUGH: Rules = Rules {
+    const THOROUGH: UndoPolicy = UndoPolicy {
         deletes_created: true,
-        expired_leases: ExpiredLeases::Detach,
-        live_leases: LiveLeases::Overwrite,
+        expired_leases: ExpiredLeasePolicy::Detach,
+        live_leases: LiveLeasePolicy::Overwrite,
         ..DEFAULT
     };
 
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn decide_maps_each_difference_to_action() {
-        use Action::*;
+        use UndoAction::*;
         for (earlier, current, is_lease_gone, rules, expected) in [
             (pair("a", 0, 2), None, false, DEFAULT, Some((Restore, 0, 0))),
             (
@@ -318,8 +318,8 @@ mod tests {
 
     #[test]
     fn lock_holder_changes_only_on_request() {
-        let careful = Rules {
-            live_leases: LiveLeases::Skip,
+        let careful = UndoPolicy {
+            live_leases: LiveLeasePolicy::Skip,
             ..THOROUGH
         };
         for (earlier, current, is_lease_gone) in [
@@ -330,7 +330,7 @@ mod tests {
             (None, pair("b", 8, 9), false),
         ] {
             let step = |rules| decide(earlier.clone(), current.clone(), is_lease_gone, rules).unwrap();
-            assert_eq!(step(careful).action(), Action::Skip);
+            assert_eq!(step(careful).action(), UndoAction::Skip);
             assert!(step(THOROUGH).is_write());
         }
         assert!(
@@ -345,12 +345,12 @@ mod tests {
         let put = decide(pair("a", 0, 2), None, false, DEFAULT).unwrap();
         let delete = decide(None, pair("b", 0, 9), false, THOROUGH).unwrap();
         for (step, current, expected) in [
-            (&put, pair("a", 0, 12), Action::Done),
-            (&put, pair("a", 3, 12), Action::Conflict),
-            (&put, pair("b", 0, 12), Action::Conflict),
-            (&put, None, Action::Conflict),
-            (&delete, None, Action::Done),
-            (&delete, pair("", 0, 12), Action::Conflict),
+            (&put, pair("a", 0, 12), UndoAction::Done),
+            (&put, pair("a", 3, 12), UndoAction::Conflict),
+            (&put, pair("b", 0, 12), UndoAction::Conflict),
+            (&put, None, UndoAction::Conflict),
+            (&delete, None, UndoAction::Done),
+            (&delete, pair("", 0, 12), UndoAction::Conflict),
         ] {
             assert_eq!(
                 step.clone().after_failed_guard(current.as_ref()).action(),

@@ -1,7 +1,7 @@
 //! Tests each WAL operation without faults.
 
 use almadia_command::LogIndex;
-use almadia_disk::{Disk, Loss, MemDisk, RealDisk};
+use almadia_disk::{Disk, MemDisk, PowerLossMode, RealDisk};
 use std::sync::Arc;
 
 use super::support::*;
@@ -26,7 +26,7 @@ fn entries_are_readable_immediately_and_durable_on_completion() {
     );
     assert_eq!(log.wal.counters().groups, 1);
     let before = log.read_all();
-    disk.power_loss(Loss::DropUnsynced);
+    disk.power_loss(PowerLossMode::DropUnsynced);
     let log = open(&disk).unwrap();
     assert_eq!(log.read_all(), before);
     assert_eq!(log.recovered.vote, Some(vote(2, 7)));
@@ -202,7 +202,7 @@ fn commit_hint_is_written_with_next_group() {
     );
     log.append_range(6, 6, 1, 10);
     log.flush();
-    disk.power_loss(almadia_disk::Loss::DropUnsynced);
+    disk.power_loss(almadia_disk::PowerLossMode::DropUnsynced);
     assert_eq!(open(&disk).unwrap().recovered.committed, Some(id(1, 4)));
 }
 

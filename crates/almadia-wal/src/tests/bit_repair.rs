@@ -43,7 +43,7 @@ impl TornLog {
     }
 
     /// Opens the log with these bytes in place of the second group.
-    fn open_with(&self, bytes: &[u8]) -> Log {
+    fn open_with(&self, bytes: &[u8]) -> TestLog {
         let disk = self.disk.copy();
         disk.open(&self.name)
             .unwrap()
@@ -55,19 +55,19 @@ impl TornLog {
 
 /// The earlier contents of a sector: nothing, a frame with an earlier salt, or nearly the new bytes.
 #[derive(Clone, Copy, Debug)]
-enum Sector {
+enum SectorContents {
     Written,
     Zeros,
     OldFrame,
     Alike { byte: usize, bits: u8 },
 }
 
-fn any_sector() -> impl Strategy<Value = Sector> {
+fn any_sector() -> impl Strategy<Value = SectorContents> {
     prop_oneof![
-        4 => Just(Sector::Written),
-        1 => Just(Sector::Zeros),
-        1 => Just(Sector::OldFrame),
-        1 => (0..SECTOR_BYTES, any::<u8>()).prop_map(|(byte, bits)| Sector::Alike { byte, bits }),
+        4 => Just(SectorContents::Written),
+        1 => Just(SectorContents::Zeros),
+        1 => Just(SectorContents::OldFrame),
+        1 => (0..SECTOR_BYTES, any::<u8>()).prop_map(|(byte, bits)| SectorContents::Alike { byte, bits }),
     ]
 }
 
@@ -88,13 +88,13 @@ proptest! {
         let mut bytes = unfinished.frame.clone();
         for (position, sector) in bytes.chunks_mut(SECTOR_BYTES).zip(sectors.iter().cycle()).enumerate() {
             match sector {
-                (_, Sector::Written) => {}
-                (sector, Sector::Zeros) => sector.fill(0),
-                (sector, Sector::OldFrame) => {
+                (_, SectorContents::Written) => {}
+                (sector, SectorContents::Zeros) => sector.fill(0),
+                (sector, SectorContents::OldFrame) => {
                     let start = position * SECTOR_BYTES;
                     sector.copy_from_slice(&old.bytes()[start..start + SECTOR_BYTES]);
                 }
-                (sector, Sector::Alike { byte, bits }) => sector[*byte] ^= bits,
+                (sector, SectorContents::Alike { byte, bits }) => sector[*byte] ^= bits,
             }
         }
         let missing: u32 = bytes.iter().zip(&unfinished.frame).map(|(found, written)| (found ^ written).count_ones()).sum();

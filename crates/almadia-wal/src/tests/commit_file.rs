@@ -1,13 +1,13 @@
 //! Tests that the commit index survives a process crash without extra syncs.
 
-use almadia_disk::{Disk, Failure, Fault, Loss, MemDisk, Operation};
+use almadia_disk::{Disk, Failure, Fault, MemDisk, Operation, PowerLossMode};
 
 use super::support::*;
 use crate::commit_file::COMMIT_FILE;
 use crate::{LogId, spawn_thread};
 
 /// Writes and commits entries one by one, with the log idle after each.
-fn committed_up_to(disk: &MemDisk, last: u64) -> Log {
+fn committed_up_to(disk: &MemDisk, last: u64) -> TestLog {
     let mut log = open(disk).unwrap();
     for index in 1..=last {
         commit(&mut log, index);
@@ -15,7 +15,7 @@ fn committed_up_to(disk: &MemDisk, last: u64) -> Log {
     log
 }
 
-fn commit(log: &mut Log, index: u64) {
+fn commit(log: &mut TestLog, index: u64) {
     log.append_range(index, index, 1, 10);
     log.flush();
     log.wal.save_committed(id(1, index));
@@ -37,7 +37,7 @@ fn last_commit_survives_kill_without_extra_sync() {
         assert_eq!(recovered(&disk), Some(id(1, index)));
     }
     assert_eq!(disk.recorded_syncs(), 5);
-    let after_power_loss = recovered(&disk.after_power_loss(Loss::DropUnsynced));
+    let after_power_loss = recovered(&disk.after_power_loss(PowerLossMode::DropUnsynced));
     assert_eq!(after_power_loss, Some(id(1, 4)), "the hint in the last frame");
 }
 
@@ -58,7 +58,7 @@ fn thread_writes_hint_when_idle_and_syncs_on_close() {
     log.wal.save_committed(id(1, 3));
     log.wal.close();
     thread.join().unwrap();
-    disk.power_loss(Loss::DropUnsynced);
+    disk.power_loss(PowerLossMode::DropUnsynced);
     assert_eq!(recovered(&disk), Some(id(1, 3)));
 }
 

@@ -1,6 +1,6 @@
 //! Tests that truncation, bit flips and stale bytes never cause wrong data or silent loss.
 
-use almadia_disk::{Disk, Loss, MemDisk};
+use almadia_disk::{Disk, MemDisk, PowerLossMode};
 
 use super::support::*;
 use crate::format::{FrameBuilder, SegmentHeader};
@@ -61,7 +61,7 @@ fn handles_last_segment_truncated_at_any_offset() {
         let next = entries.len() as u64 + 1;
         log.append_range(next, next + 5, 9, 2000);
         log.flush();
-        disk.power_loss(Loss::DropUnsynced);
+        disk.power_loss(PowerLossMode::DropUnsynced);
         let again = reopen(&disk).unwrap();
         assert_eq!(
             (&again[..entries.len()], again.len()),
@@ -258,7 +258,7 @@ fn reports_newer_format_version() {
 }
 
 /// Runs until a recycled segment is in use, with old frames after its end.
-fn recycle(disk: &MemDisk, salt: impl FnMut() -> u64 + Send + 'static) -> Log {
+fn recycle(disk: &MemDisk, salt: impl FnMut() -> u64 + Send + 'static) -> TestLog {
     let options = Options {
         segment_bytes_min: 16 * 1024,
         segment_bytes_max: 16 * 1024,

@@ -1,6 +1,6 @@
 //! Tests failing disks: the log stops, every waiting call fails, acknowledged entries survive.
 
-use almadia_disk::{Failure, Fault, Loss, MemDisk, Operation};
+use almadia_disk::{Failure, Fault, MemDisk, Operation, PowerLossMode};
 
 use super::model::*;
 use super::support::*;
@@ -32,7 +32,7 @@ fn workload() -> Vec<Op> {
 /// Runs the workload with one injected fault. Returns false if the fault was never triggered.
 fn check_fault(operation: Operation, skip: u64, failure: Failure) -> bool {
     let disk = MemDisk::new();
-    let mut pair = Pair::new(disk.clone());
+    let mut pair = ModelHarness::new(disk.clone());
     disk.inject(Fault {
         forever: true,
         ..Fault::once(operation, skip, failure)
@@ -54,7 +54,7 @@ fn check_fault(operation: Operation, skip: u64, failure: Failure) -> bool {
             pair.log.flush();
         }
         for seed in 0..4 {
-            let copy = disk.after_power_loss(Loss::Seeded(seed));
+            let copy = disk.after_power_loss(PowerLossMode::Seeded(seed));
             pair.note_acknowledged();
             let log = open(&copy).unwrap_or_else(|error| panic!("{label}: {error}"));
             pair.history
@@ -67,9 +67,9 @@ fn check_fault(operation: Operation, skip: u64, failure: Failure) -> bool {
             pair.apply(&Op::Step).unwrap();
             assert_eq!(pair.history.acknowledged, pair.history.len(), "{label}");
             disk.power_loss(if seed == 0 {
-                Loss::DropUnsynced
+                PowerLossMode::DropUnsynced
             } else {
-                Loss::Seeded(seed)
+                PowerLossMode::Seeded(seed)
             });
             pair.reopen();
         }
@@ -86,7 +86,7 @@ fn check_fault(operation: Operation, skip: u64, failure: Failure) -> bool {
 }
 
 /// Checks that on a full disk, acknowledged data survives power loss and pending calls complete once space is freed.
-fn check_waiting(pair: &mut Pair, label: &str) {
+fn check_waiting(pair: &mut ModelHarness, label: &str) {
     assert_eq!(
         pair.log.fatal.load(std::sync::atomic::Ordering::Relaxed),
         0,
@@ -95,7 +95,7 @@ fn check_waiting(pair: &mut Pair, label: &str) {
     assert!(pair.log.wal.waits_for_room(), "{label}");
     assert!(pair.history.acknowledged < pair.history.len(), "{label}");
     for seed in 0..4 {
-        let copy = pair.disk.after_power_loss(Loss::Seeded(seed));
+        let copy = pair.disk.after_power_loss(PowerLossMode::Seeded(seed));
         copy.clear_faults();
         let log = open(&copy).unwrap_or_else(|error| panic!("{label}: {error}"));
         pair.history
@@ -109,7 +109,7 @@ fn check_waiting(pair: &mut Pair, label: &str) {
 }
 
 /// Asserts that all further calls fail, even if the disk recovers.
-fn check_stopped(log: &mut Log) {
+fn check_stopped(log: &mut TestLog) {
     let completed = log.completed().len();
     assert!(matches!(log.writer.step(), Err(WalError::Stopped(_))));
     let next = log.wal.last().map_or(1, |last| last.index.get() + 1);
@@ -224,7 +224,7 @@ fn writer_waits_for_free_space() {
     assert!(completed < 20 && log.writer.waits_for_room() && log.wal.waits_for_room());
     assert_eq!(log.read_all().len(), 20, "what waits can be read");
     assert_eq!(
-        open(&disk.after_power_loss(Loss::Seeded(1)))
+        open(&disk.after_power_loss(PowerLossMode::Seeded(1)))
             .unwrap()
             .read_all()
             .len(),

@@ -201,6 +201,6 @@ proptest! {
         let bytes = Bytes::copy_from_slice(frame.bytes());
         let frame = Frame::verify(bytes, salt, block * 4096).unwrap();
         let read: Vec<_> = frame.items().map(|item| item.unwrap()).collect();
-        prop_assert_eq!(read, entries.into_iter().map(Item::Entry).collect::<Vec<_>>());
+        prop_assert_eq!(read, entries.into_iter().map(FrameItem::Entry).collect::<Vec<_>>());
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use almadia_command::LogIndex;
-use almadia_disk::{Loss, MemDisk};
+use almadia_disk::{MemDisk, PowerLossMode};
 use proptest::prelude::*;
 
 use super::support::*;
@@ -81,7 +81,7 @@ impl LogModel {
     }
 
     /// Returns whether the log matches this state.
-    fn is(&self, log: &Log, entries: &[Entry]) -> bool {
+    fn is(&self, log: &TestLog, entries: &[Entry]) -> bool {
         let recovered = &log.recovered;
         (recovered.vote, recovered.purged, recovered.last) == (self.vote, self.purged, self.last)
             && self.entries.values().eq(entries)
@@ -108,7 +108,7 @@ impl History {
     }
 
     /// Finds the prefix that matches the log, with between `acknowledged` and `asked` changes.
-    pub fn expect_prefix(&self, log: &Log, acknowledged: usize, asked: usize) -> LogModel {
+    pub fn expect_prefix(&self, log: &TestLog, acknowledged: usize, asked: usize) -> LogModel {
         let entries = log.read_all();
         let mut twin = self.start.clone();
         for position in 0..=asked {
@@ -127,16 +127,16 @@ impl History {
 }
 
 /// A log and its reference model.
-pub(super) struct Pair {
+pub(super) struct ModelHarness {
     pub disk: MemDisk,
-    pub log: Log,
+    pub log: TestLog,
     pub history: History,
     term: u64,
     committed: Option<LogId>,
     is_written: bool,
 }
 
-impl Pair {
+impl ModelHarness {
     pub fn new(disk: MemDisk) -> Self {
         let log = open(&disk).unwrap();
         Self {
@@ -212,7 +212,7 @@ impl Pair {
             Op::Spares => drop(self.log.wal.prepare_spares()?),
             Op::Kill => self.reopen(),
             Op::PowerLoss { seed } => {
-                self.disk.power_loss(Loss::Seeded(seed));
+                self.disk.power_loss(PowerLossMode::Seeded(seed));
                 self.reopen();
             }
         }
@@ -300,12 +300,12 @@ proptest! {
     /// Reads must reflect all earlier operations, and a crash must not lose acknowledged changes or add spurious ones.
     #[test]
     fn log_matches_reference_model(ops in prop::collection::vec(any_op(), 1..80)) {
-        let mut pair = Pair::new(MemDisk::new());
+        let mut pair = ModelHarness::new(MemDisk::new());
         for op in &ops {
             pair.apply(op).unwrap();
             pair.check();
         }
-        pair.disk.power_loss(Loss::DropUnsynced);
+        pair.disk.power_loss(PowerLossMode::DropUnsynced);
         pair.reopen();
         pair.check();
     }

@@ -1,6 +1,6 @@
 //! Simulates every kind of power loss at every point in a workload.
 
-use almadia_disk::{Loss, MemDisk};
+use almadia_disk::{MemDisk, PowerLossMode};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
@@ -18,7 +18,7 @@ struct SyncPoint {
 fn check_every_moment(ops: &[Op], seed: u64) {
     let disk = MemDisk::new();
     disk.start_recording();
-    let mut pair = Pair::new(disk.clone());
+    let mut pair = ModelHarness::new(disk.clone());
     let mut moments = vec![SyncPoint {
         syncs: 0,
         acknowledged: 0,
@@ -47,10 +47,10 @@ fn check_every_moment(ops: &[Op], seed: u64) {
             .find(|moment| moment.syncs > syncs)
             .map_or(pair.history.len(), |moment| moment.asked);
         for loss in [
-            Loss::DropUnsynced,
-            Loss::KeepAll,
-            Loss::Seeded(seed ^ step),
-            Loss::Seeded(!seed ^ step),
+            PowerLossMode::DropUnsynced,
+            PowerLossMode::KeepAll,
+            PowerLossMode::Seeded(seed ^ step),
+            PowerLossMode::Seeded(!seed ^ step),
         ] {
             let image = replay.image(loss);
             let mut log = open(&image).unwrap_or_else(|error| panic!("{error} at step {step}, {loss:?}"));
@@ -60,7 +60,7 @@ fn check_every_moment(ops: &[Op], seed: u64) {
             let before = log.read_all();
             log.append_range(next, next + 1, 999, 3000);
             log.flush();
-            image.power_loss(Loss::DropUnsynced);
+            image.power_loss(PowerLossMode::DropUnsynced);
             let after = open(&image).unwrap().read_all();
             assert_eq!(&after[..before.len()], before);
             assert_eq!(

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::*;
 
 /// A log under test, with its writer.
-pub(super) struct Log {
+pub(super) struct TestLog {
     pub wal: Wal,
     pub writer: Writer,
     pub recovered: RecoveredLog,
@@ -33,11 +33,11 @@ pub(super) fn small_options() -> Options {
     }
 }
 
-pub(super) fn open(disk: &MemDisk) -> Result<Log, WalError> {
+pub(super) fn open(disk: &MemDisk) -> Result<TestLog, WalError> {
     open_with(disk, small_options())
 }
 
-pub(super) fn open_with(disk: &MemDisk, mut options: Options) -> Result<Log, WalError> {
+pub(super) fn open_with(disk: &MemDisk, mut options: Options) -> Result<TestLog, WalError> {
     let fatal = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&fatal);
     options.on_fatal = Box::new(move |_| {
@@ -45,7 +45,7 @@ pub(super) fn open_with(disk: &MemDisk, mut options: Options) -> Result<Log, Wal
     });
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let (wal, writer, recovered) = Wal::open(disk, options)?;
-    Ok(Log {
+    Ok(TestLog {
         wal,
         writer,
         recovered,
@@ -54,7 +54,7 @@ pub(super) fn open_with(disk: &MemDisk, mut options: Options) -> Result<Log, Wal
     })
 }
 
-impl Log {
+impl TestLog {
     pub fn done(&self, label: u64) -> CompletionCallback {
         let completed = Arc::clone(&self.completed);
         Box::new(move |result| completed.lock().unwrap().push((label, result.is_ok())))

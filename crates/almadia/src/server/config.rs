@@ -6,7 +6,7 @@ use super::auth_token::AuthToken;
 use super::distributed_tracing::TracingConfig;
 use super::log::{LogFormat, LogOutput};
 use super::table::{self, SettingSupport};
-use super::values::{Values, asks_for_nothing};
+use super::values::{RawSettings, asks_for_nothing};
 use super::{ConfigError, data_dir, discovery, leader_priority, ordinals, read_replica, tls};
 use almadia_client::parse;
 use almadia_command::{ClusterVersion, GroupId};
@@ -91,7 +91,7 @@ pub struct Settings {
 }
 
 /// Settings that are needed only at startup, in addition to [`Settings`].
-pub(super) struct Startup {
+pub(super) struct StartupSettings {
     /// The checked form of [`Settings::server`].
     pub(super) checked: CheckedConfig,
     pub(super) discovery: Option<SrvDiscovery>,
@@ -108,12 +108,12 @@ impl Settings {
     ///
     /// # Errors
     /// Describes the first invalid setting in one line.
-    pub fn from_values(values: &Values) -> Result<Self, ConfigError> {
+    pub fn from_values(values: &RawSettings) -> Result<Self, ConfigError> {
         Self::check(values).map(|(settings, _)| settings)
     }
 
     /// Like [`Settings::from_values`], and also returns the startup settings.
-    pub(super) fn check(values: &Values) -> Result<(Self, Startup), ConfigError> {
+    pub(super) fn check(values: &RawSettings) -> Result<(Self, StartupSettings), ConfigError> {
         refuse(values)?;
         let discovery = discovery::read(values)?;
         let mut warnings = values.warnings.clone();
@@ -153,7 +153,7 @@ impl Settings {
             fault_injection,
             warnings,
         };
-        let startup = Startup {
+        let startup = StartupSettings {
             checked,
             discovery,
             etcd_wal_dir: wal_dir,
@@ -177,7 +177,7 @@ impl Settings {
     }
 }
 
-fn auth_token(values: &Values, warnings: &mut Vec<String>) -> Result<AuthToken, ConfigError> {
+fn auth_token(values: &RawSettings, warnings: &mut Vec<String>) -> Result<AuthToken, ConfigError> {
     let name = "auth-token";
     let unknown = values.written(name).map(AuthToken::unknown).unwrap_or_default();
     if !unknown.is_empty() {
@@ -191,7 +191,7 @@ fn auth_token(values: &Values, warnings: &mut Vec<String>) -> Result<AuthToken, 
         .unwrap_or(AuthToken::Simple))
 }
 
-fn auth(values: &Values, warnings: &mut Vec<String>) -> Result<AuthConfig, ConfigError> {
+fn auth(values: &RawSettings, warnings: &mut Vec<String>) -> Result<AuthConfig, ConfigError> {
     let defaults = AuthConfig::default();
     let ttl = match values.number("auth-token-ttl", 0..=u64::MAX)? {
         // In etcd 0 means the default.
@@ -209,7 +209,7 @@ fn auth(values: &Values, warnings: &mut Vec<String>) -> Result<AuthConfig, Confi
 }
 
 /// Parses `--bcrypt-cost`. As in etcd, an out-of-range value is ignored with a warning.
-fn bcrypt_cost(values: &Values, warnings: &mut Vec<String>) -> Result<Option<u32>, ConfigError> {
+fn bcrypt_cost(values: &RawSettings, warnings: &mut Vec<String>) -> Result<Option<u32>, ConfigError> {
     let Some(given) = values.number("bcrypt-cost", 0..=u64::MAX)? else {
         return Ok(None);
     };
@@ -224,7 +224,7 @@ fn bcrypt_cost(values: &Values, warnings: &mut Vec<String>) -> Result<Option<u32
     Ok(cost)
 }
 
-fn server(values: &Values, warnings: &mut Vec<String>) -> Result<ServerConfig, ConfigError> {
+fn server(values: &RawSettings, warnings: &mut Vec<String>) -> Result<ServerConfig, ConfigError> {
     let defaults = ServerConfig::default();
     let tls = tls::settings(values, warnings)?;
     let set = ordinals::read(values, &tls)?;
@@ -282,14 +282,14 @@ fn server(values: &Values, warnings: &mut Vec<String>) -> Result<ServerConfig, C
     })
 }
 
-fn force_new_cluster(values: &Values) -> Result<ForceNewCluster, ConfigError> {
+fn force_new_cluster(values: &RawSettings) -> Result<ForceNewCluster, ConfigError> {
     let mut force = ForceNewCluster::default();
     force.is_set = values.switch("force-new-cluster", false)?;
     force.from = values.parsed("force-new-cluster-from", str::parse)?;
     Ok(force)
 }
 
-fn batch_delay(values: &Values) -> Result<BatchDelay, ConfigError> {
+fn batch_delay(values: &RawSettings) -> Result<BatchDelay, ConfigError> {
     let Some(delay) = values.duration("max-batch-delay")? else {
         return Ok(BatchDelay::default());
     };
@@ -297,14 +297,14 @@ fn batch_delay(values: &Values) -> Result<BatchDelay, ConfigError> {
         .ok_or_else(|| ConfigError::new(format!("--max-batch-delay must be at most {:?}", BatchDelay::MAX)))
 }
 
-fn max_cluster_version(values: &Values) -> Result<ClusterVersion, ConfigError> {
+fn max_cluster_version(values: &RawSettings) -> Result<ClusterVersion, ConfigError> {
     let range = ClusterVersion::INITIAL.0..=ClusterVersion::LATEST.0;
     let version = values.number("max-cluster-version", range)?;
     Ok(version.map_or(ClusterVersion::LATEST, ClusterVersion))
 }
 
 /// Parses `--strict-reconfig-check` and `--max-learners`.
-fn change_rules(values: &Values) -> Result<ChangeRules, ConfigError> {
+fn change_rules(values: &RawSettings) -> Result<ChangeRules, ConfigError> {
     let learners = values.number("max-learners", 1..=u32::MAX)?;
     Ok(ChangeRules {
         is_strict: values.switch("strict-reconfig-check", true)?,
@@ -313,7 +313,7 @@ fn change_rules(values: &Values) -> Result<ChangeRules, ConfigError> {
 }
 
 /// Parses `--initial-cluster`.
-fn listed(values: &Values) -> Result<Option<Vec<InitialPeer>>, ConfigError> {
+fn listed(values: &RawSettings) -> Result<Option<Vec<InitialPeer>>, ConfigError> {
     let cluster = values
         .written("initial-cluster")
         .map(parse_initial_cluster)
@@ -326,7 +326,7 @@ fn listed(values: &Values) -> Result<Option<Vec<InitialPeer>>, ConfigError> {
 }
 
 /// Parses `--quota-backend-bytes`. A negative value disables the quota, as in etcd. So does 0 (2 GiB in etcd).
-fn quota(values: &Values) -> Result<Option<u64>, ConfigError> {
+fn quota(values: &RawSettings) -> Result<Option<u64>, ConfigError> {
     let quota = values.parsed("quota-backend-bytes", |text| match parse::signed(text) {
         Ok(..=0) => Ok(None),
         _ => parse::size(text).map(Some),
@@ -341,7 +341,7 @@ fn lease_ttl_min(election_ms: u64) -> i64 {
 }
 
 fn edge(
-    values: &Values,
+    values: &RawSettings,
     server: &ServerConfig,
     warnings: &mut Vec<String>,
 ) -> Result<almadia_etcd::Config, ConfigError> {
@@ -376,7 +376,7 @@ fn edge(
 }
 
 /// Parses `--max-request-bytes`. etcd has no upper limit, so an excessive value is clamped with a warning.
-fn request_bytes(values: &Values, warnings: &mut Vec<String>) -> Result<Option<usize>, ConfigError> {
+fn request_bytes(values: &RawSettings, warnings: &mut Vec<String>) -> Result<Option<usize>, ConfigError> {
     let bytes = values.bytes("max-request-bytes", 1..=usize::MAX)?;
     if bytes.is_some_and(|bytes| bytes > REQUEST_BYTES_MAX) {
         warnings.push(format!(
@@ -388,7 +388,7 @@ fn request_bytes(values: &Values, warnings: &mut Vec<String>) -> Result<Option<u
 
 /// Returns the first of [`SLOW_REQUEST_SETTINGS`] that is set; `None` for 0, which disables the log.
 fn slow_request_threshold(
-    values: &Values,
+    values: &RawSettings,
     default: Option<Duration>,
 ) -> Result<Option<Duration>, ConfigError> {
     let mut threshold = default;
@@ -399,7 +399,7 @@ fn slow_request_threshold(
 }
 
 /// Parses the retention: an age such as `30m` or `8` (hours), a number of revisions, or `0` to disable compaction.
-fn auto_compaction(values: &Values) -> Result<AutoCompaction, ConfigError> {
+fn auto_compaction(values: &RawSettings) -> Result<AutoCompaction, ConfigError> {
     let (mode, retention) = ("auto-compaction-mode", "auto-compaction-retention");
     let by_revision = match values.written(mode).unwrap_or("periodic") {
         "periodic" => false,
@@ -435,7 +435,7 @@ fn auto_compaction(values: &Values) -> Result<AutoCompaction, ConfigError> {
 }
 
 /// Parses the client resource limits.
-fn limits(values: &Values, defaults: Limits) -> Result<Limits, ConfigError> {
+fn limits(values: &RawSettings, defaults: Limits) -> Result<Limits, ConfigError> {
     let range = || 1..=u32::MAX as usize;
     let count = |name, default| Ok::<_, ConfigError>(values.number(name, range())?.unwrap_or(default));
     let bytes = |name, default| Ok::<_, ConfigError>(values.bytes(name, range())?.unwrap_or(default));
@@ -466,7 +466,7 @@ fn limits(values: &Values, defaults: Limits) -> Result<Limits, ConfigError> {
 }
 
 /// Rejects unsupported settings that must not be ignored.
-fn refuse(values: &Values) -> Result<(), ConfigError> {
+fn refuse(values: &RawSettings) -> Result<(), ConfigError> {
     for (setting, text) in values.iter() {
         if let SettingSupport::Refused(reason) = setting.treatment
             && !asks_for_nothing(setting, text)
@@ -482,7 +482,7 @@ fn refuse(values: &Values) -> Result<(), ConfigError> {
 }
 
 /// Returns a warning that lists the configured settings without effect, if any.
-fn ignored(values: &Values) -> Option<String> {
+fn ignored(values: &RawSettings) -> Option<String> {
     let ignored: Vec<String> = table::settings()
         .filter(|setting| {
             values
@@ -502,7 +502,7 @@ fn ignored(values: &Values) -> Option<String> {
     })
 }
 
-fn checked_group(values: &Values) -> Result<GroupId, ConfigError> {
+fn checked_group(values: &RawSettings) -> Result<GroupId, ConfigError> {
     match values.written("group") {
         Some(text) => parse_group(text).map_err(|_| values.complain("group", "must be a UUID")),
         None => Ok(group_from_token(
@@ -512,7 +512,7 @@ fn checked_group(values: &Values) -> Result<GroupId, ConfigError> {
 }
 
 /// Parses `--initial-cluster-state`. A member that may not bootstrap always joins an existing cluster.
-fn initial_state(values: &Values, may_found: bool) -> Result<InitialState, ConfigError> {
+fn initial_state(values: &RawSettings, may_found: bool) -> Result<InitialState, ConfigError> {
     match values.written("initial-cluster-state").unwrap_or("new") {
         "new" if may_found && !values.switch("read-replica", false)? => Ok(InitialState::New),
         "new" => Ok(InitialState::Existing),
@@ -521,14 +521,14 @@ fn initial_state(values: &Values, may_found: bool) -> Result<InitialState, Confi
     }
 }
 
-fn urls(values: &Values, name: &str, default: &[String]) -> Vec<String> {
+fn urls(values: &RawSettings, name: &str, default: &[String]) -> Vec<String> {
     values
         .written(name)
         .map_or_else(|| default.to_vec(), parse::split_urls)
 }
 
 /// Derives advertised URLs from listen URLs. As in etcd, a wildcard becomes the address of the default route.
-fn reachable(values: &Values, listen: &[String]) -> Vec<String> {
+fn reachable(values: &RawSettings, listen: &[String]) -> Vec<String> {
     let host = values.host.as_deref().unwrap_or("localhost");
     let named = |text: &String| match Url::parse(text) {
         Ok(url) if url.is_wildcard() => Url {
@@ -544,7 +544,7 @@ fn reachable(values: &Values, listen: &[String]) -> Vec<String> {
 /// Returns the advertised peer URLs from the flag, else the initial cluster, else the listen URLs if their port is
 /// fixed.
 fn advertise_peer(
-    values: &Values,
+    values: &RawSettings,
     own_name: &str,
     cluster: Option<&[InitialPeer]>,
     listen: &[String],
@@ -560,14 +560,17 @@ fn advertise_peer(
 }
 
 /// Parses `--watch-progress-notify-interval`. As in etcd, 0 selects the default and low values are clamped.
-fn progress_interval(values: &Values, default: Duration) -> Result<Duration, ConfigError> {
+fn progress_interval(values: &RawSettings, default: Duration) -> Result<Duration, ConfigError> {
     let interval = values.duration("watch-progress-notify-interval")?;
     let interval = interval.filter(|interval| !interval.is_zero());
     Ok(interval.map_or(default, |interval| interval.max(PROGRESS_INTERVAL_MIN)))
 }
 
 /// Returns the keepalive interval and timeout. A 0 for either disables keepalive pings.
-fn keepalive(values: &Values, defaults: &almadia_etcd::Config) -> Result<(Duration, Duration), ConfigError> {
+fn keepalive(
+    values: &RawSettings,
+    defaults: &almadia_etcd::Config,
+) -> Result<(Duration, Duration), ConfigError> {
     let interval = values
         .duration("grpc-keepalive-interval")?
         .unwrap_or(defaults.keepalive_interval);
@@ -581,7 +584,7 @@ fn keepalive(values: &Values, defaults: &almadia_etcd::Config) -> Result<(Durati
     })
 }
 
-fn log_level(values: &Values) -> Result<tracing::Level, ConfigError> {
+fn log_level(values: &RawSettings) -> Result<tracing::Level, ConfigError> {
     // etcd accepts uppercase too.
     match values
         .written("log-level")
@@ -598,7 +601,7 @@ fn log_level(values: &Values) -> Result<tracing::Level, ConfigError> {
     }
 }
 
-fn log_outputs(values: &Values) -> Vec<LogOutput> {
+fn log_outputs(values: &RawSettings) -> Vec<LogOutput> {
     let text = values.written("log-outputs").unwrap_or("default");
     parse::list(text)
         .iter()

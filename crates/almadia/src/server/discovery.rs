@@ -1,7 +1,7 @@
 //! Parses the DNS discovery settings, without performing any lookup.
 
 use super::ConfigError;
-use super::values::Values;
+use super::values::RawSettings;
 use almadia_server::discovery::SrvDiscovery;
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,7 +11,7 @@ const DNS_PORT: u16 = 53;
 const ALTERNATIVES: [&str; 3] = ["initial-cluster", "peer-domain", "peer-pattern"];
 
 /// Parses the discovery settings, or returns `None` if `--discovery-srv` is not set.
-pub(super) fn read(values: &Values) -> Result<Option<SrvDiscovery>, ConfigError> {
+pub(super) fn read(values: &RawSettings) -> Result<Option<SrvDiscovery>, ConfigError> {
     let resolver = values.parsed("discovery-srv-resolver", |text| {
         let without_port = |_| {
             text.trim()

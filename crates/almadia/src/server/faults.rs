@@ -15,13 +15,13 @@ const LAST_ANSWER: Duration = Duration::from_millis(50);
 
 /// Injects faults into this process.
 #[derive(Debug)]
-pub struct Switch {
+pub struct ProcessFaultInjector {
     who: LocalPeer,
     /// A generation counter, so that an expiring timer cannot cancel a later isolation.
     switched: Arc<Mutex<u64>>,
 }
 
-impl Switch {
+impl ProcessFaultInjector {
     /// Creates the fault injector for a member.
     pub fn new(who: LocalPeer) -> Self {
         Self {
@@ -31,7 +31,7 @@ impl Switch {
     }
 }
 
-impl FaultSwitch for Switch {
+impl FaultSwitch for ProcessFaultInjector {
     fn cut(&self, from: IsolatedPeers, heal_after: Option<Duration>) {
         let now = {
             let mut switched = self.switched.lock().expect("nothing panics while it is held");
@@ -91,8 +91,8 @@ mod tests {
     use almadia_command::{ClusterId, GroupId, MemberId};
     use almadia_identity::Identity;
 
-    fn switch() -> Switch {
-        Switch::new(LocalPeer::new(&Identity {
+    fn switch() -> ProcessFaultInjector {
+        ProcessFaultInjector::new(LocalPeer::new(&Identity {
             group: GroupId([1; 16]),
             cluster: ClusterId(7),
             member: MemberId(1),

@@ -2,7 +2,7 @@
 //!
 //! It also accepts etcd's single-dash flags. It validates only flag names, not values.
 
-use super::table::{self, SettingSupport, Value};
+use super::table::{self, SettingSupport, ValueKind};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
@@ -95,8 +95,8 @@ fn argument(setting: &'static table::Setting) -> clap::Arg {
         .long(setting.name)
         .action(clap::ArgAction::Set);
     let argument = match setting.value {
-        Value::Text(word) => argument.value_name(word).allow_hyphen_values(true),
-        Value::Switch => argument
+        ValueKind::Text(word) => argument.value_name(word).allow_hyphen_values(true),
+        ValueKind::Switch => argument
             .value_name("BOOL")
             .num_args(0..=1)
             .require_equals(true)
@@ -163,7 +163,7 @@ pub fn with_two_dashes(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsS
             result.push(argument);
             continue;
         };
-        value_next = value.is_none() && matches!(setting.value, Value::Text(_));
+        value_next = value.is_none() && matches!(setting.value, ValueKind::Text(_));
         let name = setting.name;
         result.push(
             value

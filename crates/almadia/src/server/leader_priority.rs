@@ -1,14 +1,14 @@
 //! Parses `--leader-priority`: a single number, or a per-member list for shared configurations.
 
 use super::ConfigError;
-use super::values::Values;
+use super::values::RawSettings;
 use almadia_client::parse;
 use std::collections::BTreeMap;
 
 const ALLOWED: &str = "must be an integer from 0 to 4294967295, or a list such as m0=10,m1=5";
 
 /// Returns the priority of the member with this name; 0 if it has none.
-pub(super) fn read(values: &Values, own_name: &str) -> Result<u32, ConfigError> {
+pub(super) fn read(values: &RawSettings, own_name: &str) -> Result<u32, ConfigError> {
     let priority = values.parsed("leader-priority", |text| parse(text, own_name))?;
     Ok(priority.unwrap_or(0))
 }

@@ -7,7 +7,7 @@ mod json;
 mod log_writer;
 mod shutdown_filter;
 
-use super::values::Values;
+use super::values::RawSettings;
 use super::{ConfigError, Settings, called_as_etcd};
 use log_writer::{LogFile, LogWriter};
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -48,7 +48,7 @@ impl LogFormat {
     ///
     /// # Errors
     /// Returns a one-line error if the format is unknown.
-    pub fn of(values: &Values) -> Result<Self, ConfigError> {
+    pub fn of(values: &RawSettings) -> Result<Self, ConfigError> {
         let name = "log-format";
         match values.written(name) {
             None if values.written("logger").is_some() => Ok(Self::Json),
@@ -102,7 +102,7 @@ struct LogWriters {
 
 impl LogWriters {
     fn open(outputs: &[LogOutput]) -> Result<Self, ConfigError> {
-        let standard = |name: &str, stream: &dyn AsStream| {
+        let standard = |name: &str, stream: &dyn UnbufferedStream| {
             let log_writer = stream
                 .copy()
                 .and_then(|file| LogWriter::start(name.to_owned(), file));
@@ -133,11 +133,11 @@ impl LogWriters {
 }
 
 /// Provides unbuffered access to a standard stream.
-trait AsStream {
+trait UnbufferedStream {
     fn copy(&self) -> io::Result<File>;
 }
 
-impl<T: AsFd> AsStream for T {
+impl<T: AsFd> UnbufferedStream for T {
     fn copy(&self) -> io::Result<File> {
         self.as_fd().try_clone_to_owned().map(File::from)
     }
@@ -166,7 +166,7 @@ pub fn start(settings: &Settings) -> Result<(), ConfigError> {
 
 fn install(format: LogFormat, filter: Targets, is_terminal: bool, log_writers: &'static [LogWriter]) {
     let builder = tracing_subscriber::fmt()
-        .with_writer(Messages(log_writers))
+        .with_writer(FanOutWriter(log_writers))
         // Otherwise it would write to standard error, and panic when that fails.
         .log_internal_errors(false)
         .with_max_level(LevelFilter::TRACE)
@@ -185,7 +185,7 @@ fn install(format: LogFormat, filter: Targets, is_terminal: bool, log_writers: &
                 .init();
         }
         LogFormat::Json => builder
-            .event_format(json::Json)
+            .event_format(json::JsonFormatter)
             .finish()
             .with(filter)
             .with(&SHUTDOWN_FILTER)
@@ -243,33 +243,33 @@ fn tell_of_panic(panic: &PanicHookInfo<'_>) {
 }
 
 /// Writes each message to all outputs.
-struct Messages(&'static [LogWriter]);
+struct FanOutWriter(&'static [LogWriter]);
 
 /// One message that is being formatted.
-struct Message {
+struct MessageWriter {
     log_writers: &'static [LogWriter],
     is_error: bool,
 }
 
-impl MakeWriter<'_> for Messages {
-    type Writer = Message;
+impl MakeWriter<'_> for FanOutWriter {
+    type Writer = MessageWriter;
 
-    fn make_writer(&self) -> Message {
-        Message {
+    fn make_writer(&self) -> MessageWriter {
+        MessageWriter {
             log_writers: self.0,
             is_error: false,
         }
     }
 
-    fn make_writer_for(&self, metadata: &Metadata<'_>) -> Message {
-        Message {
+    fn make_writer_for(&self, metadata: &Metadata<'_>) -> MessageWriter {
+        MessageWriter {
             log_writers: self.0,
             is_error: *metadata.level() == Level::ERROR,
         }
     }
 }
 
-impl Write for Message {
+impl Write for MessageWriter {
     /// Accepts a complete message, which the logger always passes in a single call.
     fn write(&mut self, message: &[u8]) -> io::Result<usize> {
         self.log_writers
@@ -293,7 +293,7 @@ mod tests {
     #[track_caller]
     fn check(flags: &[(&'static str, &str)], expected: Option<LogFormat>) {
         let flags = flags.iter().map(|(name, text)| (*name, (*text).to_owned()));
-        let values = Values::gather(&flags.collect(), &[], |_| Err(io::Error::other("no file")));
+        let values = RawSettings::gather(&flags.collect(), &[], |_| Err(io::Error::other("no file")));
         assert_eq!(LogFormat::of(&values.unwrap()).ok(), expected);
     }
 

@@ -29,7 +29,7 @@ impl Source for ProcessMetrics {
 #[rustfmt::skip] // One metric a line.
 fn write_process(writer: &mut MetricsWriter) {
     let read = |path| std::fs::read_to_string(path).ok();
-    if let Some(stat) = read("/proc/self/stat").and_then(|text| Stat::read(&text)) {
+    if let Some(stat) = read("/proc/self/stat").and_then(|text| ProcStat::read(&text)) {
         let ticks = rustix::param::clock_ticks_per_second() as f64;
         let resident_bytes = stat.resident_pages * rustix::param::page_size() as u64;
         writer.counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.", stat.cpu_ticks as f64 / ticks);
@@ -58,7 +58,7 @@ fn write_process(writer: &mut MetricsWriter) {
 
 /// Fields of `/proc/self/stat`.
 #[derive(Debug, PartialEq, Eq)]
-struct Stat {
+struct ProcStat {
     cpu_ticks: u64,
     threads: u64,
     start_ticks: u64,
@@ -66,7 +66,7 @@ struct Stat {
     resident_pages: u64,
 }
 
-impl Stat {
+impl ProcStat {
     fn read(text: &str) -> Option<Self> {
         // The name, in parentheses, may hold anything.
         let (_, rest) = text.rsplit_once(')')?;
@@ -120,15 +120,15 @@ mod tests {
     #[test]
     fn parses_proc_stat_with_any_process_name() {
         let line = "42 (a) b) (c) S 1 42 42 0 -1 4194560 100 0 0 0 70 30 0 0 20 0 9 0 12345 1000000 250 18446744073709551615";
-        let expected = Stat {
+        let expected = ProcStat {
             cpu_ticks: 100,
             threads: 9,
             start_ticks: 12345,
             virtual_bytes: 1_000_000,
             resident_pages: 250,
         };
-        assert_eq!(Stat::read(line), Some(expected));
-        assert_eq!(Stat::read("42 (short) S 1"), None);
+        assert_eq!(ProcStat::read(line), Some(expected));
+        assert_eq!(ProcStat::read("42 (short) S 1"), None);
     }
 
     #[test]
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn reads_stats_of_current_process() {
         let text = std::fs::read_to_string("/proc/self/stat").unwrap();
-        assert!(Stat::read(&text).unwrap().resident_pages > 0);
+        assert!(ProcStat::read(&text).unwrap().resident_pages > 0);
         assert!(open_files().unwrap() > 2);
         assert!(boot_time().unwrap() > 1_000_000_000);
     }

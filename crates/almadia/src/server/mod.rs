@@ -36,11 +36,11 @@ mod yaml;
 
 use almadia_server::config::ApiObject;
 pub use config::Settings;
-use config::Startup;
+use config::StartupSettings;
 pub use flags::{Flags, called_as_etcd, version_as_etcd, with_two_dashes};
 pub use log::{LogFormat, LogOutput};
-use root_password::RootSetting;
-use values::Values;
+use root_password::RootPasswordSetting;
+use values::RawSettings;
 use variables::environment;
 
 /// A one-line configuration error that names the setting and its allowed values. The process exits with code 2.
@@ -67,20 +67,22 @@ pub fn load(flags: &Flags) -> Result<Settings, ConfigError> {
 }
 
 /// Loads the startup configuration. The root password is kept out of [`Settings`], which may be printed.
-fn load_for_start(flags: &Flags) -> Result<(Settings, Startup, Option<RootSetting>), ConfigError> {
-    let mut values = Values::gather(&flags.given, &environment(), |path| std::fs::read(path))?;
+fn load_for_start(
+    flags: &Flags,
+) -> Result<(Settings, StartupSettings, Option<RootPasswordSetting>), ConfigError> {
+    let mut values = RawSettings::gather(&flags.given, &environment(), |path| std::fs::read(path))?;
     values.host = host::own_address(|path| std::fs::read_to_string(path).ok());
     let (mut settings, startup) = Settings::check(&values)?;
     settings.read_keys(|path| std::fs::read(path))?;
     variables::check_encoding(&mut settings.warnings)?;
     let bcrypt_cost = settings.edge.auth.bcrypt_cost;
-    let password = RootSetting::load(&values, &environment(), bcrypt_cost, &mut settings.warnings)?;
+    let password = RootPasswordSetting::load(&values, &environment(), bcrypt_cost, &mut settings.warnings)?;
     Ok((settings, startup, password))
 }
 
 /// Returns a handle to a Kubernetes object in this pod's namespace.
 pub(crate) fn object_beside_pod(name: &str) -> Result<ApiObject, &'static str> {
-    values::Pod::of(&environment()).object(name)
+    values::PodInfo::of(&environment()).object(name)
 }
 
 /// Runs a member until shutdown. Returns exit code 2 if the settings are invalid.

@@ -2,7 +2,7 @@
 //!
 //! It validates them without resolving names or reading files.
 
-use super::values::Values;
+use super::values::RawSettings;
 use super::{ConfigError, read_replica};
 use almadia_member::bootstrap::InitialPeer;
 use almadia_member::name_pattern::{MEMBERS_MAX, MemberNamePattern, before_ordinal, set_of_replica};
@@ -24,7 +24,7 @@ pub struct SelfManagedSettings {
     /// The peer pattern and the cluster size.
     pub ordinals: Ordinals,
     /// The default addresses to listen on.
-    pub listen: Listen,
+    pub listen: ListenUrls,
     /// The host in the member's peer URL.
     host: String,
     /// The name and peer URL of a read replica, which do not follow the peer pattern.
@@ -34,7 +34,7 @@ pub struct SelfManagedSettings {
 
 /// Wildcard listen addresses, because the member's DNS name may resolve to any address of the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listen {
+pub struct ListenUrls {
     /// The peer listen URLs.
     pub peer: Vec<String>,
     /// The client listen URLs.
@@ -73,7 +73,7 @@ impl SelfManagedSettings {
 ///
 /// # Errors
 /// Describes the first invalid setting in one line.
-pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<SelfManagedSettings>, ConfigError> {
+pub fn read(values: &RawSettings, tls: &TlsSettings) -> Result<Option<SelfManagedSettings>, ConfigError> {
     let Some((setting, pattern)) = pattern(values, tls)? else {
         let stray = OF_A_SET.into_iter().find(|name| values.written(name).is_some());
         return match stray {
@@ -111,7 +111,7 @@ pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<SelfManagedSett
             size,
             wished: source,
         },
-        listen: Listen {
+        listen: ListenUrls {
             peer: all(is_tls, own_url.port),
             client: all(is_tls_for_clients, CLIENT_PORT),
         },
@@ -122,7 +122,7 @@ pub fn read(values: &Values, tls: &TlsSettings) -> Result<Option<SelfManagedSett
 }
 
 /// Returns the pattern of the members' peer URLs, and the setting that it comes from.
-fn pattern(values: &Values, tls: &TlsSettings) -> Result<Option<(&'static str, String)>, ConfigError> {
+fn pattern(values: &RawSettings, tls: &TlsSettings) -> Result<Option<(&'static str, String)>, ConfigError> {
     let (domain, pattern) = (values.written("peer-domain"), values.written("peer-pattern"));
     match (domain, pattern) {
         (None, None) => Ok(None),
@@ -161,20 +161,20 @@ fn scheme(is_tls: bool) -> &'static str {
 }
 
 /// Returns the configured member name, or else the pod name.
-fn own_name(values: &Values) -> Result<String, ConfigError> {
+fn own_name(values: &RawSettings) -> Result<String, ConfigError> {
     let name = values.written("name").or(values.pod.name.as_deref());
     let missing = "--name is required when neither POD_NAME nor HOSTNAME is set in the environment";
     name.map(str::to_owned).ok_or_else(|| ConfigError::new(missing))
 }
 
-fn size(values: &Values) -> Result<u32, ConfigError> {
+fn size(values: &RawSettings) -> Result<u32, ConfigError> {
     let missing =
         format!("--cluster-size is required: the initial number of members, from 1 to {MEMBERS_MAX}");
     let size = values.number("cluster-size", 1..=MEMBERS_MAX)?;
     size.ok_or_else(|| ConfigError::new(missing))
 }
 
-fn target_size_source(values: &Values, own_name: &str) -> Result<TargetSizeSource, ConfigError> {
+fn target_size_source(values: &RawSettings, own_name: &str) -> Result<TargetSizeSource, ConfigError> {
     let name = "target-size";
     let allowed = "must be fixed, statefulset or file:PATH";
     match values.written(name).unwrap_or("fixed") {
@@ -196,7 +196,7 @@ fn target_size_source(values: &Values, own_name: &str) -> Result<TargetSizeSourc
 ///
 /// # Errors
 /// Fails if the value is not a boolean, or the process is not running in a pod.
-pub fn leader_label(values: &Values) -> Result<Option<ApiObject>, ConfigError> {
+pub fn leader_label(values: &RawSettings) -> Result<Option<ApiObject>, ConfigError> {
     let name = "leader-label";
     if !values.switch(name, false)? {
         return Ok(None);
@@ -208,7 +208,7 @@ pub fn leader_label(values: &Values) -> Result<Option<ApiObject>, ConfigError> {
 }
 
 /// Returns an API object in the pod's own namespace, for this setting.
-fn api_object(values: &Values, setting: &str, name: &str) -> Result<ApiObject, ConfigError> {
+fn api_object(values: &RawSettings, setting: &str, name: &str) -> Result<ApiObject, ConfigError> {
     values
         .pod
         .object(name)

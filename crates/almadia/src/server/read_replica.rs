@@ -1,7 +1,7 @@
 //! Reads and checks the settings of a read replica.
 
 use super::ConfigError;
-use super::values::Values;
+use super::values::RawSettings;
 use almadia_client::parse;
 use almadia_member::bootstrap::InitialPeer;
 use almadia_server::config::ServerConfig;
@@ -9,7 +9,7 @@ use almadia_server::config::ServerConfig;
 const FLAG: &str = "read-replica";
 
 /// Returns the name and peer URLs of a read replica in a self-managed cluster; `None` for other members.
-pub(super) fn own_peer(values: &Values, name: &str) -> Result<Option<InitialPeer>, ConfigError> {
+pub(super) fn own_peer(values: &RawSettings, name: &str) -> Result<Option<InitialPeer>, ConfigError> {
     if !values.switch(FLAG, false)? {
         return Ok(None);
     }
@@ -24,7 +24,7 @@ pub(super) fn own_peer(values: &Values, name: &str) -> Result<Option<InitialPeer
 }
 
 /// Rejects the settings that would make a read replica a voter.
-pub(super) fn check(values: &Values, server: &ServerConfig) -> Result<(), ConfigError> {
+pub(super) fn check(values: &RawSettings, server: &ServerConfig) -> Result<(), ConfigError> {
     if !values.switch(FLAG, false)? {
         return Ok(());
     }

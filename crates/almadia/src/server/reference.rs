@@ -1,6 +1,6 @@
 //! Generates the flag reference, and checks it against `docs/reference/flags.md` and the real defaults.
 
-use super::table::{self, RENAMED, SECTIONS, Setting, SettingSupport, Value};
+use super::table::{self, RENAMED, SECTIONS, Setting, SettingSupport, ValueKind};
 use super::tests::load;
 use crate::reference_page::{check, item, paragraph};
 
@@ -18,8 +18,8 @@ fn supported(setting: &Setting) -> String {
     let mut text = format!("### `--{}`\n\n", setting.name);
     text += &paragraph(&format!("{}.", setting.help));
     text += &item(&match setting.value {
-        Value::Switch => "Value: `true` or `false`".to_owned(),
-        Value::Text(name) => format!("Value: `{name}`"),
+        ValueKind::Switch => "Value: `true` or `false`".to_owned(),
+        ValueKind::Text(name) => format!("Value: `{name}`"),
     });
     text += &item(&match setting.default {
         "" => "Default: not set".to_owned(),

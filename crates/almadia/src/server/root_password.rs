@@ -1,7 +1,7 @@
 //! Enables authentication at startup, for `--root-password-file` and the variables of Bitnami's image.
 
 use super::ConfigError;
-use super::values::Values;
+use super::values::RawSettings;
 use almadia_etcd::RootPassword;
 use almadia_member::Member;
 
@@ -14,15 +14,15 @@ const FILE_VARIABLE: &str = "ETCD_ROOT_PASSWORD_FILE";
 pub(super) const VARIABLES: [&str; 2] = [FILE_VARIABLE, "ETCD_ROOT_PASSWORD"];
 
 /// The hashed password, and the setting that it comes from.
-pub(super) struct RootSetting {
+pub(super) struct RootPasswordSetting {
     source: &'static str,
     password: RootPassword,
 }
 
-impl RootSetting {
+impl RootPasswordSetting {
     /// Loads the root password. The variables apply even with a config file, as in Bitnami's entrypoint script.
     pub(super) fn load(
-        values: &Values,
+        values: &RawSettings,
         environment: &[(String, String)],
         bcrypt_cost: u32,
         warnings: &mut Vec<String>,
@@ -58,7 +58,7 @@ impl RootSetting {
         Ok(Some(Self { source, password }))
     }
 
-    /// Describes what the member is waiting for during [`RootSetting::enforce`].
+    /// Describes what the member is waiting for during [`RootPasswordSetting::enforce`].
     pub(super) fn waits_for(&self) -> &'static str {
         match self.source {
             FLAG => "a leader, in order to enable authentication (--root-password-file)",

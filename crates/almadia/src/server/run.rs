@@ -2,13 +2,13 @@
 //!
 //! The member's logic is implemented in the library crates.
 
-use super::config::Startup;
+use super::config::StartupSettings;
 use super::data_dir;
 use super::distributed_tracing::DistributedTracing;
-use super::faults::{Switch, tell_of_cuts};
+use super::faults::{ProcessFaultInjector, tell_of_cuts};
 use super::log;
 use super::metrics::ProcessMetrics;
-use super::root_password::RootSetting;
+use super::root_password::RootPasswordSetting;
 use super::{Flags, Settings};
 use almadia_etcd::proto::almadia_v1::Quota;
 use almadia_etcd::quota_preset;
@@ -80,7 +80,7 @@ pub fn run(flags: &Flags) -> ExitCode {
 }
 
 /// Imports etcd's files, then discovers the initial members. Import comes first because it provides the membership.
-fn prepare(settings: &Settings, mut startup: Startup) -> Result<CheckedConfig, Box<dyn Error>> {
+fn prepare(settings: &Settings, mut startup: StartupSettings) -> Result<CheckedConfig, Box<dyn Error>> {
     data_dir::import_from_etcd(&settings.server, startup.etcd_wal_dir.as_deref())?;
     if let Some(discovery) = &startup.discovery {
         discovery.apply(&mut startup.checked)?;
@@ -100,7 +100,7 @@ async fn serve(
     starting: StartupHandles,
     edge: almadia_etcd::Config,
     fault_injection: bool,
-    root: Option<RootSetting>,
+    root: Option<RootPasswordSetting>,
     initial_quotas: Option<Vec<Quota>>,
     tracer: Option<Arc<dyn Tracer>>,
 ) {
@@ -129,7 +129,7 @@ async fn serve(
         }));
         if fault_injection {
             tokio::spawn(tell_of_cuts(member.clone(), who.cuts()));
-            config.faults = Some(Arc::new(Switch::new(who)));
+            config.faults = Some(Arc::new(ProcessFaultInjector::new(who)));
         }
         if let Some(quotas) = initial_quotas {
             let (applied, stopping) = (

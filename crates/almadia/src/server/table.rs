@@ -13,9 +13,9 @@ pub struct Setting {
     /// The flag's name without dashes, which is the config file's key too.
     pub name: &'static str,
     /// Whether the setting is a boolean flag (`--pre-vote`, `--pre-vote=false`) or requires a value.
-    pub value: Value,
+    pub value: ValueKind,
     pub treatment: SettingSupport,
-    pub prefix: Prefix,
+    pub prefix: EnvPrefix,
     /// The help text; empty for settings that are accepted only for compatibility with etcd.
     pub help: &'static str,
     /// The default as the help states it; empty if there is none.
@@ -24,14 +24,14 @@ pub struct Setting {
 
 /// The prefix of a setting's environment variable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Prefix {
+pub enum EnvPrefix {
     /// `ETCD_`, for settings shared with etcd.
     Etcd,
     /// `ALMADIA_`, for Almadia-specific settings.
     Almadia,
 }
 
-impl Prefix {
+impl EnvPrefix {
     /// Returns the prefix without the trailing underscore.
     pub fn text(self) -> &'static str {
         match self {
@@ -43,7 +43,7 @@ impl Prefix {
 
 /// The kind of value that a setting takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Value {
+pub enum ValueKind {
     /// A boolean flag.
     Switch,
     /// A string, with its placeholder for the help text.
@@ -63,7 +63,7 @@ pub enum SettingSupport {
 
 impl Setting {
     /// Returns whether the setting can be set by an environment variable with this prefix.
-    pub fn has_prefix(&self, prefix: Prefix) -> bool {
+    pub fn has_prefix(&self, prefix: EnvPrefix) -> bool {
         prefix == self.prefix || FORMERLY_ETCD_PREFIX.contains(&self.name)
     }
 

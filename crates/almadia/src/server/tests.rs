@@ -1,6 +1,6 @@
 //! Tests the parsing and validation of server settings.
 
-use super::values::Values;
+use super::values::RawSettings;
 use super::{ConfigError, Flags, LogFormat, Settings, with_two_dashes};
 use almadia_identity::InitialState;
 use clap::{Args, FromArgMatches};
@@ -29,7 +29,7 @@ pub(super) fn gather(
     line: &str,
     environment: &[(&str, &str)],
     document: &[u8],
-) -> Result<Values, ConfigError> {
+) -> Result<RawSettings, ConfigError> {
     let arguments = ["server"]
         .into_iter()
         .chain(line.split_whitespace())
@@ -46,7 +46,7 @@ pub(super) fn gather(
         "missing.yaml" => Err(std::io::Error::from(std::io::ErrorKind::NotFound)),
         _ => Ok(document.to_vec()),
     };
-    Values::gather(&flags.given, &environment, read)
+    RawSettings::gather(&flags.given, &environment, read)
 }
 
 #[track_caller]
@@ -636,7 +636,7 @@ fn wildcard_address_is_not_advertised_by_default() {
     let config = load("--listen-client-urls http://0.0.0.0:2379 --listen-peer-urls http://[::]:2380").server;
     assert_eq!(config.advertise_client_urls, ["http://localhost:2379"]);
     assert_eq!(config.initial_cluster[0].peer_urls, ["http://localhost:2380"]);
-    let mut values = super::values::Values::default();
+    let mut values = super::values::RawSettings::default();
     values.host = Some("10.0.0.7".to_owned());
     let defaults = Settings::from_values(&values).unwrap().server;
     assert_eq!(defaults.advertise_client_urls, ["http://localhost:2379"]);

@@ -3,7 +3,7 @@
 //! Their consistency is checked with the other server settings. It opens no file.
 
 use super::ConfigError;
-use super::values::Values;
+use super::values::RawSettings;
 use almadia_client::parse;
 use almadia_net::tls::{CipherSuite, Scope, TlsFiles, TlsSettings, Version};
 use std::path::PathBuf;
@@ -12,21 +12,21 @@ use std::path::PathBuf;
 const YEARS_MAX: u32 = 100;
 
 /// The names of the settings for clients or peers, where they differ by more than the prefix `peer-`.
-struct Names {
+struct TlsFlagNames {
     scope: Scope,
     prefix: &'static str,
     revoked: &'static str,
     allowed_hosts: &'static str,
 }
 
-const CLIENT: Names = Names {
+const CLIENT: TlsFlagNames = TlsFlagNames {
     scope: Scope::Client,
     prefix: "",
     revoked: "client-crl-file",
     allowed_hosts: "client-cert-allowed-hostname",
 };
 
-const PEER: Names = Names {
+const PEER: TlsFlagNames = TlsFlagNames {
     scope: Scope::Peer,
     prefix: "peer-",
     revoked: "peer-crl-file",
@@ -34,7 +34,7 @@ const PEER: Names = Names {
 };
 
 /// Parses all TLS settings.
-pub fn settings(values: &Values, warnings: &mut Vec<String>) -> Result<TlsSettings, ConfigError> {
+pub fn settings(values: &RawSettings, warnings: &mut Vec<String>) -> Result<TlsSettings, ConfigError> {
     let defaults = TlsSettings::default();
     let (cipher_suites, weak) = values.parsed("cipher-suites", suites)?.unwrap_or_default();
     if !weak.is_empty() {
@@ -58,7 +58,7 @@ pub fn settings(values: &Values, warnings: &mut Vec<String>) -> Result<TlsSettin
     })
 }
 
-fn files(values: &Values, names: &Names) -> Result<TlsFiles, ConfigError> {
+fn files(values: &RawSettings, names: &TlsFlagNames) -> Result<TlsFiles, ConfigError> {
     let name = |name: &str| format!("{}{name}", names.prefix);
     let path = |setting: &str| values.written(setting).map(PathBuf::from);
     let list = |setting: &str| parse::list(values.written(setting).unwrap_or_default());
@@ -84,7 +84,7 @@ fn files(values: &Values, names: &Names) -> Result<TlsFiles, ConfigError> {
     })
 }
 
-fn version(values: &Values, name: &str, default: Version) -> Result<Version, ConfigError> {
+fn version(values: &RawSettings, name: &str, default: Version) -> Result<Version, ConfigError> {
     let parse = |text: &str| Version::parse(text).ok_or("must be TLS1.2 or TLS1.3");
     Ok(values.parsed(name, parse)?.unwrap_or(default))
 }

@@ -3,13 +3,13 @@
 //! Each error names the setting as the operator wrote it, and the allowed values. `None` means that it is unset.
 
 use super::ConfigError;
-use super::values::Values;
+use super::values::RawSettings;
 use almadia_client::parse;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-impl Values {
+impl RawSettings {
     /// Returns the text of a setting. An empty one counts as unset, as in etcd.
     pub(super) fn written(&self, name: &str) -> Option<&str> {
         self.text(name).filter(|text| !text.is_empty())
@@ -40,7 +40,7 @@ impl Values {
         self.parsed(name, |text| within(parse::whole(text).ok(), &range))
     }
 
-    /// Like [`Values::number`], but also accepts a `KiB`, `MiB` or `GiB` suffix.
+    /// Like [`RawSettings::number`], but also accepts a `KiB`, `MiB` or `GiB` suffix.
     pub(super) fn bytes<T>(&self, name: &str, range: RangeInclusive<T>) -> Result<Option<T>, ConfigError>
     where
         T: TryFrom<u64> + PartialOrd + Display,

@@ -5,7 +5,7 @@
 use super::ConfigError;
 use super::file::{self, Entry};
 use super::suggestion::{self, concerns_safety};
-use super::table::{self, Setting, Value};
+use super::table::{self, Setting, ValueKind};
 use super::variables::{self, is_of_a_service};
 use almadia_client::parse;
 use almadia_server::config::ApiObject;
@@ -36,7 +36,7 @@ pub struct RawValue {
 
 /// Pod metadata from environment variables set through the Kubernetes downward API.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Pod {
+pub struct PodInfo {
     /// `POD_NAME`; by default the host name, which is the same in a pod.
     pub name: Option<String>,
     /// `POD_NAMESPACE`.
@@ -47,9 +47,9 @@ pub struct Pod {
 
 /// The raw values of all explicitly configured settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Values {
+pub struct RawSettings {
     /// This process's pod. It is not a setting, so it is read from the environment even with a config file.
-    pub pod: Pod,
+    pub pod: PodInfo,
     /// The address by which others can probably reach this machine, if it has one.
     pub host: Option<String>,
     given: BTreeMap<&'static str, RawValue>,
@@ -60,7 +60,7 @@ pub struct Values {
 /// The directory where Kubernetes mounts the credentials of a pod's service account.
 const ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-impl Pod {
+impl PodInfo {
     /// Returns a handle to an object in the pod's namespace. The error names the missing environment variable.
     pub(super) fn object(&self, name: &str) -> Result<ApiObject, &'static str> {
         Ok(ApiObject {
@@ -97,7 +97,7 @@ impl Pod {
     }
 }
 
-impl Values {
+impl RawSettings {
     /// Combines flags and environment, or reads the config file that one of them names. `environment` has every
     /// variable of the process.
     pub fn gather(
@@ -106,7 +106,7 @@ impl Values {
         read_file: impl Fn(&str) -> std::io::Result<Vec<u8>>,
     ) -> Result<Self, ConfigError> {
         let mut values = Self {
-            pod: Pod::of(environment),
+            pod: PodInfo::of(environment),
             ..Self::default()
         };
         let unknown = values.take_environment(environment);
@@ -160,7 +160,7 @@ impl Values {
 
     /// Rejects an empty boolean value (`--client-cert-auth=$FORGOTTEN`) instead of treating it as false.
     fn check_switch(&self, name: &str) -> Result<(), ConfigError> {
-        let is_switch = table::find(name).is_some_and(|setting| setting.value == Value::Switch);
+        let is_switch = table::find(name).is_some_and(|setting| setting.value == ValueKind::Switch);
         if is_switch && self.text(name).is_some_and(str::is_empty) {
             let wording = self.wording(name);
             return Err(ConfigError::new(format!("{wording}: expected true or false")));
@@ -272,7 +272,7 @@ impl Values {
 
 /// Returns whether the value disables the setting, such as `false` or an empty string.
 pub fn asks_for_nothing(setting: &Setting, text: &str) -> bool {
-    text.is_empty() || (setting.value == Value::Switch && says_no(text))
+    text.is_empty() || (setting.value == ValueKind::Switch && says_no(text))
 }
 
 fn says_no(text: &str) -> bool {

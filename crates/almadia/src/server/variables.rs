@@ -1,7 +1,7 @@
 //! Reads the environment, and handles variables that are not known settings.
 
 use super::suggestion::{self, concerns_safety};
-use super::table::{self, Prefix};
+use super::table::{self, EnvPrefix};
 use super::{ConfigError, root_password};
 
 /// Maximum edit distance at which an unknown variable is treated as a typo. Bitnami's image defines `ETCD_CONF_FILE`,
@@ -48,19 +48,19 @@ pub(super) fn check_encoding(warnings: &mut Vec<String>) -> Result<(), ConfigErr
 }
 
 /// Splits a variable name into its prefix and the corresponding flag name.
-pub(super) fn split(key: &str) -> Option<(Prefix, String)> {
+pub(super) fn split(key: &str) -> Option<(EnvPrefix, String)> {
     let (prefix, name) = key.split_once('_')?;
-    let prefix = [Prefix::Etcd, Prefix::Almadia]
+    let prefix = [EnvPrefix::Etcd, EnvPrefix::Almadia]
         .into_iter()
         .find(|known| known.text() == prefix)?;
     Some((prefix, name.to_lowercase().replace('_', "-")))
 }
 
 /// Returns whether an unknown variable needs no warning. Unlike in etcd, Kubernetes Service variables are exempt.
-pub(super) fn is_expected(prefix: Prefix, key: &str, text: &str) -> bool {
+pub(super) fn is_expected(prefix: EnvPrefix, key: &str, text: &str) -> bool {
     match prefix {
-        Prefix::Etcd => root_password::VARIABLES.contains(&key),
-        Prefix::Almadia => CLIENT_VARIABLES.contains(&key) || is_of_a_service(key, text),
+        EnvPrefix::Etcd => root_password::VARIABLES.contains(&key),
+        EnvPrefix::Almadia => CLIENT_VARIABLES.contains(&key) || is_of_a_service(key, text),
     }
 }
 
@@ -97,7 +97,7 @@ pub(super) fn check_unknown(key: &str, is_set: impl Fn(&str) -> bool) -> Result<
                 false => "did you mean ETCD_ROOT_PASSWORD?".to_owned(),
             }
         }
-        None if prefix == Prefix::Almadia && concerns_safety(&name) => {
+        None if prefix == EnvPrefix::Almadia && concerns_safety(&name) => {
             "it seems to concern TLS or authentication, so correct or remove it".to_owned()
         }
         None => return Ok(()),
@@ -110,7 +110,7 @@ pub(super) fn check_unknown(key: &str, is_set: impl Fn(&str) -> bool) -> Result<
 #[cfg(test)]
 mod tests {
     use super::super::tests::load_all;
-    use super::super::values::Values;
+    use super::super::values::RawSettings;
     use super::*;
 
     fn warnings(key: &str, text: &str) -> Result<String, String> {
@@ -174,8 +174,8 @@ mod tests {
             "ALMADIA_ROOT_PASSWORD_FILE",
         ] {
             let (environment, mut warnings) = ([(key.to_owned(), String::new())], Vec::new());
-            let values = Values::gather(&[].into(), &environment, |_| Ok(Vec::new())).unwrap();
-            let setting = root_password::RootSetting::load(&values, &environment, 4, &mut warnings);
+            let values = RawSettings::gather(&[].into(), &environment, |_| Ok(Vec::new())).unwrap();
+            let setting = root_password::RootPasswordSetting::load(&values, &environment, 4, &mut warnings);
             assert!(setting.unwrap().is_none());
             assert!(warnings.concat().contains(&format!("{key} is empty")));
         }
@@ -185,7 +185,7 @@ mod tests {
     fn read_replica_variable_accepts_both_prefixes() {
         for key in ["ALMADIA_READ_REPLICA", "ETCD_READ_REPLICA"] {
             let environment = [(key.to_owned(), "true".to_owned())];
-            let values = Values::gather(&[].into(), &environment, |_| Ok(Vec::new())).unwrap();
+            let values = RawSettings::gather(&[].into(), &environment, |_| Ok(Vec::new())).unwrap();
             assert_eq!(values.text("read-replica"), Some("true"));
         }
     }

@@ -32,20 +32,20 @@ pub fn read(text: &str) -> Result<Node, yaml_serde::Error> {
     let Some(document) = first() else {
         return Ok(Node::Nothing);
     };
-    let shape = Shape::deserialize(document)?;
+    let shape = NodeShape::deserialize(document)?;
     first().map_or(Ok(Node::Nothing), |document| shape.deserialize(document))
 }
 
 /// The structure of a YAML node, without its scalar values.
 #[derive(Debug)]
-enum Shape {
+enum NodeShape {
     Nothing,
     Scalar,
     List(Vec<Self>),
     Map(Vec<Self>),
 }
 
-impl<'de> Deserialize<'de> for Shape {
+impl<'de> Deserialize<'de> for NodeShape {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(ShapeVisitor)
     }
@@ -54,86 +54,86 @@ impl<'de> Deserialize<'de> for Shape {
 struct ShapeVisitor;
 
 impl<'de> Visitor<'de> for ShapeVisitor {
-    type Value = Shape;
+    type Value = NodeShape;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("a value")
     }
 
-    fn visit_unit<E>(self) -> Result<Shape, E> {
-        Ok(Shape::Nothing)
+    fn visit_unit<E>(self) -> Result<NodeShape, E> {
+        Ok(NodeShape::Nothing)
     }
 
-    fn visit_none<E>(self) -> Result<Shape, E> {
-        Ok(Shape::Nothing)
+    fn visit_none<E>(self) -> Result<NodeShape, E> {
+        Ok(NodeShape::Nothing)
     }
 
-    fn visit_bool<E>(self, _: bool) -> Result<Shape, E> {
-        Ok(Shape::Scalar)
+    fn visit_bool<E>(self, _: bool) -> Result<NodeShape, E> {
+        Ok(NodeShape::Scalar)
     }
 
-    fn visit_i64<E>(self, _: i64) -> Result<Shape, E> {
-        Ok(Shape::Scalar)
+    fn visit_i64<E>(self, _: i64) -> Result<NodeShape, E> {
+        Ok(NodeShape::Scalar)
     }
 
-    fn visit_u64<E>(self, _: u64) -> Result<Shape, E> {
-        Ok(Shape::Scalar)
+    fn visit_u64<E>(self, _: u64) -> Result<NodeShape, E> {
+        Ok(NodeShape::Scalar)
     }
 
-    fn visit_i128<E>(self, _: i128) -> Result<Shape, E> {
-        Ok(Shape::Scalar)
+    fn visit_i128<E>(self, _: i128) -> Result<NodeShape, E> {
+        Ok(NodeShape::Scalar)
     }
 
-    fn visit_u128<E>(self, _: u128) -> Result<Shape, E> {
-        Ok(Shape::Scalar)
+    fn visit_u128<E>(self, _: u128) -> Result<NodeShape, E> {
+        Ok(NodeShape::Scalar)
     }
 
-    fn visit_f64<E>(self, _: f64) -> Result<Shape, E> {
-        Ok(Shape::Scalar)
+    fn visit_f64<E>(self, _: f64) -> Result<NodeShape, E> {
+        Ok(NodeShape::Scalar)
     }
 
-    fn visit_str<E>(self, _: &str) -> Result<Shape, E> {
-        Ok(Shape::Scalar)
+    fn visit_str<E>(self, _: &str) -> Result<NodeShape, E> {
+        Ok(NodeShape::Scalar)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Shape, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<NodeShape, A::Error> {
         let mut shapes = Vec::new();
         while let Some(shape) = items.next_element()? {
             shapes.push(shape);
         }
-        Ok(Shape::List(shapes))
+        Ok(NodeShape::List(shapes))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Shape, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<NodeShape, A::Error> {
         let mut shapes = Vec::new();
         while let Some((IgnoredAny, shape)) = entries.next_entry()? {
             shapes.push(shape);
         }
-        Ok(Shape::Map(shapes))
+        Ok(NodeShape::Map(shapes))
     }
 
     /// A value with a custom tag: the tag is ignored, as in etcd.
-    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<Shape, A::Error> {
+    fn visit_enum<A: EnumAccess<'de>>(self, tagged: A) -> Result<NodeShape, A::Error> {
         let (IgnoredAny, value) = tagged.variant()?;
         value.newtype_variant()
     }
 }
 
-impl<'de> DeserializeSeed<'de> for &Shape {
+impl<'de> DeserializeSeed<'de> for &NodeShape {
     type Value = Node;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Node, D::Error> {
         match self {
-            Shape::Nothing => IgnoredAny::deserialize(deserializer).map(|_| Node::Nothing),
-            Shape::Scalar => String::deserialize(deserializer).map(Node::Text),
-            Shape::List(shapes) => deserializer.deserialize_seq(CollectionVisitor(shapes)),
-            Shape::Map(shapes) => deserializer.deserialize_map(CollectionVisitor(shapes)),
+            NodeShape::Nothing => IgnoredAny::deserialize(deserializer).map(|_| Node::Nothing),
+            NodeShape::Scalar => String::deserialize(deserializer).map(Node::Text),
+            NodeShape::List(shapes) => deserializer.deserialize_seq(CollectionVisitor(shapes)),
+            NodeShape::Map(shapes) => deserializer.deserialize_map(CollectionVisitor(shapes)),
         }
     }
 }
 
 /// Deserializes a sequence or mapping whose values have the given shapes.
-struct CollectionVisitor<'a>(&'a [Shape]);
+struct CollectionVisitor<'a>(&'a [NodeShape]);
 
 impl<'de> Visitor<'de> for CollectionVisitor<'_> {
     type Value = Node;

@@ -41,13 +41,13 @@ fn all_commands() -> BTreeSet<String> {
 }
 
 /// Runs commands and records which ones were covered.
-struct Shell<'a> {
+struct CommandRunner<'a> {
     deployment: &'a Deployment,
     all: BTreeSet<String>,
     done: BTreeSet<String>,
 }
 
-impl<'a> Shell<'a> {
+impl<'a> CommandRunner<'a> {
     fn new(deployment: &'a Deployment) -> Self {
         Self {
             deployment,
@@ -138,7 +138,7 @@ impl Drop for RunningCommand {
     }
 }
 
-fn keys(shell: &mut Shell) {
+fn keys(shell: &mut CommandRunner) {
     shell.tells(&["put", "color", "red"], "/revision", &2.into());
     shell.tells(&["get", "color"], "/kvs/0/value", &"red".into());
     shell.tells(&["put", "color", "blue", "--prev"], "/prev/value", &"red".into());
@@ -161,7 +161,7 @@ fn keys(shell: &mut Shell) {
     shell.tells(&["check"], "/ok", &true.into());
 }
 
-fn leases(shell: &mut Shell) {
+fn leases(shell: &mut CommandRunner) {
     shell.tells(&["lease", "grant", "10m", "--id", "5b"], "/ttl", &600.into());
     shell.json(&["put", "leased", "v", "--lease", "5b"]);
     shell.tells(&["lease", "list"], "/leases", &json!(["5b"]));
@@ -175,7 +175,7 @@ fn leases(shell: &mut Shell) {
     shell.tells(&["get", "--prefix", "leased"], "/count", &0.into());
 }
 
-fn locks_and_elections(shell: &mut Shell) {
+fn locks_and_elections(shell: &mut CommandRunner) {
     let mut lock = shell.runs(&["lock", "job"]);
     let held = lock.line();
     assert!(held["key"].as_str().unwrap().starts_with("job/"), "{held}");
@@ -192,7 +192,7 @@ fn locks_and_elections(shell: &mut Shell) {
 }
 
 /// Checks that existing keys and new changes are mirrored to another prefix in the same cluster.
-fn mirrors(shell: &mut Shell) {
+fn mirrors(shell: &mut CommandRunner) {
     shell.json(&["put", "from/a", "1"]);
     shell.json(&["put", "from/b", "2"]);
     let there = shell.deployment.urls.join(",");
@@ -212,7 +212,7 @@ fn mirrors(shell: &mut Shell) {
     mirror.interrupt();
 }
 
-fn care(shell: &mut Shell) {
+fn care(shell: &mut CommandRunner) {
     let status = shell.json(&["status", "--cluster"]);
     let members = status["members"].as_array().unwrap();
     assert_eq!(members.len(), 3, "{status}");
@@ -261,7 +261,7 @@ fn care(shell: &mut Shell) {
 }
 
 /// Checks that all members and a snapshot report the same hash at the same revision.
-async fn copies(shell: &mut Shell<'_>) {
+async fn copies(shell: &mut CommandRunner<'_>) {
     let revision = shell.deployment.caught_up().await.to_string();
     let hashes = shell.json(&["hashkv", "--cluster", "--rev", &revision]);
     assert_eq!(hashes["different"], false, "{hashes}");
@@ -284,7 +284,7 @@ async fn copies(shell: &mut Shell<'_>) {
     );
 }
 
-fn users(shell: &mut Shell) {
+fn users(shell: &mut CommandRunner) {
     shell.tells(&["role", "add", "r"], "/role", &"r".into());
     shell.json(&["role", "grant", "r", "read", "a", "c"]);
     shell.tells(&["role", "list"], "/roles", &json!(["r"]));
@@ -324,7 +324,7 @@ fn users(shell: &mut Shell) {
 }
 
 /// Waits until the `status` output contains `words`. Members poll for changes every 100 ms.
-fn until_told(shell: &mut Shell<'_>, words: &str) {
+fn until_told(shell: &mut CommandRunner<'_>, words: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let told = shell.command(&["status"]).output().unwrap().stdout;
@@ -339,7 +339,7 @@ fn until_told(shell: &mut Shell<'_>, words: &str) {
 /// Adds, starts and promotes a learner, then updates its address and removes it.
 async fn members(growing: &mut GrowingCluster, done: &mut BTreeSet<String>) {
     let url = growing.peer_url(3);
-    let mut shell = Shell::new(&growing.deployment);
+    let mut shell = CommandRunner::new(&growing.deployment);
     // Only three of the four run so far.
     let added = shell.json(&["member", "add", "almadia-3", "--peer-urls", &url, "--learner"]);
     assert_eq!(
@@ -360,7 +360,7 @@ async fn members(growing: &mut GrowingCluster, done: &mut BTreeSet<String>) {
         members.iter().any(|member| member.name == "almadia-3")
     };
     growing.lists(0, "the learner tells its name", named).await;
-    let mut shell = Shell::new(&growing.deployment);
+    let mut shell = CommandRunner::new(&growing.deployment);
     until_told(&mut shell, "was added manually as a learner");
     let deadline = Instant::now() + PATIENCE;
     while !shell
@@ -404,7 +404,7 @@ async fn members(growing: &mut GrowingCluster, done: &mut BTreeSet<String>) {
 async fn every_command_produces_correct_json() {
     let mut growing = GrowingCluster::with(3, 4, &[STABLE_LEADER]).await;
     growing.deployment.urls.truncate(3);
-    let mut shell = Shell::new(&growing.deployment);
+    let mut shell = CommandRunner::new(&growing.deployment);
     keys(&mut shell);
     leases(&mut shell);
     locks_and_elections(&mut shell);

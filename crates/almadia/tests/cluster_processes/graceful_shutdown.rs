@@ -22,13 +22,13 @@ const CLIENTS: u32 = 16;
 const CALLS_MIN: u32 = 200;
 
 /// Clients that use one member for as long as it serves them.
-struct Clients {
+struct LoadClients {
     stop: watch::Sender<bool>,
     calls: Arc<AtomicU32>,
     tasks: JoinSet<Vec<String>>,
 }
 
-impl Clients {
+impl LoadClients {
     /// Starts the clients, which connect to the first address.
     async fn of(urls: &[String]) -> Self {
         let (stop, calls) = (watch::Sender::new(false), Arc::<AtomicU32>::default());
@@ -117,7 +117,7 @@ async fn check(goes: &str, comes_back: &str) {
     let urls = [2, 0, 1].map(|ordinal: usize| set.deployment.urls[ordinal].clone());
     for leads in ["lead 2", "lead 0", "lead 2"] {
         set.does(leads).await;
-        let clients = Clients::of(&urls).await;
+        let clients = LoadClients::of(&urls).await;
         set.does(goes).await;
         let complaints = clients.complaints().await;
         assert_eq!(

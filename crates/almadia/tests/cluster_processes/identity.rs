@@ -82,7 +82,7 @@ async fn wiped_member_waits_and_logs_reason() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peers_reconnect_after_member_address_changes() {
     let mut deployment = Deployment::planned(3);
-    let names = Names {
+    let names = HostsFile {
         hosts: tempfile::NamedTempFile::new().unwrap(),
     };
     names.set(["127.0.0.1"; 3]);
@@ -121,11 +121,11 @@ async fn peers_reconnect_after_member_address_changes() {
 }
 
 /// A hosts file that maps member names to their current addresses.
-struct Names {
+struct HostsFile {
     hosts: tempfile::NamedTempFile,
 }
 
-impl Names {
+impl HostsFile {
     fn set(&self, addresses: [&str; 3]) {
         let lines: String = addresses
             .iter()

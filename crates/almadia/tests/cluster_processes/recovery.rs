@@ -25,13 +25,13 @@ const ACKNOWLEDGED_PER_ROUND_MIN: usize = 10;
 
 /// The cluster's position, from its members' statuses.
 #[derive(Debug, Default, Clone, Copy)]
-struct Mark {
+struct ClusterPosition {
     term: u64,
     committed: u64,
     revision: i64,
 }
 
-impl Mark {
+impl ClusterPosition {
     fn of(statuses: &Statuses) -> Self {
         statuses
             .iter()
@@ -70,7 +70,7 @@ async fn acknowledged_writes_survive_repeated_cluster_kills() {
     deployment.cluster.start_all().unwrap();
     deployment.leader_above(0).await;
     let writers = Writers::start(&deployment.urls, "w", 6).unwrap();
-    let mut mark = Mark::default();
+    let mut mark = ClusterPosition::default();
     let rounds = rounds();
     for round in 0..rounds {
         // Half of the kills hit members during recovery or election, the others a working cluster.

@@ -55,10 +55,10 @@ impl UndoFixture {
     }
 
     /// Starts to archive all keys but the excluded ones in the directory `archive`, and waits for the first snapshot.
-    async fn follow(&self, excluded: &str) -> Follower {
+    async fn follow(&self, excluded: &str) -> BackgroundProcess {
         let mut command = self.command(&format!("backup follow archive --exclude {excluded}"));
         command.stdout(Stdio::null()).stderr(Stdio::null());
-        let follower = Follower(command.spawn().unwrap());
+        let follower = BackgroundProcess(command.spawn().unwrap());
         self.until_archived("/any", "").await;
         follower
     }
@@ -201,9 +201,9 @@ async fn undo_frees_quota_before_restoring_keys() {
 }
 
 /// Kills a background command when the test ends.
-struct Follower(Child);
+struct BackgroundProcess(Child);
 
-impl Drop for Follower {
+impl Drop for BackgroundProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();

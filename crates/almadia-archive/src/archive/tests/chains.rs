@@ -16,9 +16,9 @@ fn timeline(number: u32) -> Timeline {
 }
 
 /// Returns the mark at `second` for a cluster that writes one revision per second.
-fn mark(second: u64) -> Mark {
-    Mark {
-        position: Position::new(second as i64, 0),
+fn mark(second: u64) -> TimedPosition {
+    TimedPosition {
+        position: TimelinePosition::new(second as i64, 0),
         time_ms: START_MS + second * 1000,
     }
 }
@@ -107,7 +107,7 @@ fn intervals_match_exhaustive_search() {
         assert_eq!(restorable(&full), expected, "seed {seed}");
         for at in 0..40 {
             assert_eq!(
-                full.base(one, Position::new(at, 0)).is_some(),
+                full.base(one, TimelinePosition::new(at, 0)).is_some(),
                 expected.contains(&at),
                 "seed {seed}"
             );

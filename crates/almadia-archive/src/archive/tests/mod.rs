@@ -31,20 +31,20 @@ impl Rng {
 }
 
 /// One event or change in a generated history, with the resulting mark. The initial step has no item.
-struct Step {
-    item: Option<Item>,
-    mark: Mark,
+struct HistoryStep {
+    item: Option<HistoryItem>,
+    mark: TimedPosition,
 }
 
 /// Generates a history that can be split into chunks after any step, even within a revision.
-fn history(rng: &mut Rng, steps_count: usize, value_bytes: usize) -> Vec<Step> {
-    let mut mark = Mark {
-        position: Position::new(1, 0),
+fn history(rng: &mut Rng, steps_count: usize, value_bytes: usize) -> Vec<HistoryStep> {
+    let mut mark = TimedPosition {
+        position: TimelinePosition::new(1, 0),
         time_ms: START_MS,
     };
-    let mut steps = vec![Step { item: None, mark }];
+    let mut steps = vec![HistoryStep { item: None, mark }];
     while steps.len() < steps_count || mark.position.sub > 0 {
-        let Position {
+        let TimelinePosition {
             revision,
             sequence,
             sub,
@@ -52,22 +52,22 @@ fn history(rng: &mut Rng, steps_count: usize, value_bytes: usize) -> Vec<Step> {
         mark.time_ms += if sub == 0 { rng.below(3) as u64 * 10 } else { 0 };
         let item = if sub == 0 && rng.below(5) == 0 {
             mark.position.sequence += 1;
-            Item::Event(message!(JournalEvent {
+            HistoryItem::Event(message!(JournalEvent {
                 sequence: sequence + 1,
                 revision,
                 time_ms: mark.time_ms,
             }))
         } else {
             mark.position = match rng.below(3) {
-                0 => Position {
+                0 => TimelinePosition {
                     sub: sub + 1,
                     ..mark.position
                 },
-                _ => Position::new(revision + 1, sequence),
+                _ => TimelinePosition::new(revision + 1, sequence),
             };
-            Item::Revision(change(rng, revision + 1, sub, mark.time_ms, value_bytes))
+            HistoryItem::Revision(change(rng, revision + 1, sub, mark.time_ms, value_bytes))
         };
-        steps.push(Step {
+        steps.push(HistoryStep {
             item: Some(item),
             mark,
         });
@@ -104,7 +104,7 @@ fn change(rng: &mut Rng, revision: i64, sub: u32, time_ms: u64, value_bytes: usi
 }
 
 /// A backup location in a temporary directory.
-struct Location {
+struct TestLocation {
     root: TempDir,
     excluded: Vec<Bytes>,
     awaits_snapshot: bool,
@@ -112,7 +112,7 @@ struct Location {
     keys: (RecipientArguments, IdentityArguments),
 }
 
-impl Location {
+impl TestLocation {
     fn new(is_encrypted: bool) -> Self {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join(FOLDER)).unwrap();
@@ -147,18 +147,18 @@ impl Location {
     }
 
     /// Stores a chunk with the changes of all given steps except the first.
-    fn put_chunk(&self, steps: &[Step]) -> PathBuf {
+    fn put_chunk(&self, steps: &[HistoryStep]) -> PathBuf {
         let chunk = Chunk {
             timeline: self.timeline,
             start: steps[0].mark,
             end: steps[steps.len() - 1].mark,
             ..Chunk::default()
         };
-        let mut records = Records::default();
+        let mut records = EncodedRecords::default();
         for item in steps[1..].iter().filter_map(|step| step.item.clone()) {
             match item {
-                Item::Revision(revision) => records.push_revision(revision),
-                Item::Event(event) => records.push_event(&event),
+                HistoryItem::Revision(revision) => records.push_revision(revision),
+                HistoryItem::Event(event) => records.push_event(&event),
             }
         }
         let parts = encode_chunk(&chunk.name(), &self.excluded, self.awaits_snapshot, &[records]);
@@ -168,7 +168,7 @@ impl Location {
     }
 
     /// Stores the whole history in chunks of random lengths, as one job would.
-    fn put_chunks(&self, rng: &mut Rng, steps: &[Step], length_max: usize) {
+    fn put_chunks(&self, rng: &mut Rng, steps: &[HistoryStep], length_max: usize) {
         let mut start = 0;
         while start + 1 < steps.len() {
             let end = (start + 1 + rng.below(length_max)).min(steps.len() - 1);
@@ -178,7 +178,7 @@ impl Location {
     }
 
     /// Stores a dummy snapshot, of which only the name is used.
-    fn put_snapshot(&self, mark: Mark) -> PathBuf {
+    fn put_snapshot(&self, mark: TimedPosition) -> PathBuf {
         let snapshot = Snapshot {
             timeline: self.timeline,
             mark,
@@ -197,16 +197,21 @@ impl Location {
 }
 
 /// Reads the items between two steps, split into one item per change.
-async fn read(archive: &Archive, from: &Step, to: &Step, query: &Query) -> Result<Vec<Item>, CommandError> {
+async fn read(
+    archive: &Archive,
+    from: &HistoryStep,
+    to: &HistoryStep,
+    query: &ChangeQuery,
+) -> Result<Vec<HistoryItem>, CommandError> {
     let timeline = archive.catalog().snapshots[0].timeline;
     let mut changes = archive.changes(
-        Point::at(timeline, from.mark),
-        Point::at(timeline, to.mark),
+        RestorePoint::at(timeline, from.mark),
+        RestorePoint::at(timeline, to.mark),
         query,
     );
     let (mut items, mut unfinished) = (Vec::new(), None);
     while let Some(item) = changes.next().await? {
-        let Item::Revision(mut revision) = item else {
+        let HistoryItem::Revision(mut revision) = item else {
             assert_eq!(unfinished, None);
             items.push(item);
             continue;
@@ -216,13 +221,13 @@ async fn read(archive: &Archive, from: &Step, to: &Step, query: &Query) -> Resul
         for change in std::mem::take(&mut revision.changes) {
             let mut one = revision.clone();
             one.changes.push(change);
-            items.push(Item::Revision(one));
+            items.push(HistoryItem::Revision(one));
         }
     }
     assert_eq!(unfinished, None);
     Ok(items)
 }
 
-fn items(steps: &[Step]) -> Vec<Item> {
+fn items(steps: &[HistoryStep]) -> Vec<HistoryItem> {
     steps[1..].iter().filter_map(|step| step.item.clone()).collect()
 }

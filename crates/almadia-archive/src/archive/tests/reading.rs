@@ -5,7 +5,7 @@ use almadia_client::key_range::{KeyRange, prefix_range};
 use super::*;
 
 /// The indexes of the steps that end a revision or are an event.
-fn complete(steps: &[Step]) -> Vec<usize> {
+fn complete(steps: &[HistoryStep]) -> Vec<usize> {
     (0..steps.len())
         .filter(|at| steps[*at].mark.position.sub == 0)
         .collect()
@@ -15,7 +15,7 @@ fn complete(steps: &[Step]) -> Vec<usize> {
 #[tokio::test]
 async fn overlapping_chunks_yield_each_change_once() {
     for seed in 0..12 {
-        let (mut rng, location) = (Rng(seed), Location::new(seed % 6 == 0));
+        let (mut rng, location) = (Rng(seed), TestLocation::new(seed % 6 == 0));
         // With large values, a chunk has several blocks and several age frames.
         let steps = history(&mut rng, 60, if seed % 3 == 0 { 9000 } else { 5 });
         location.put_snapshot(steps[0].mark);
@@ -27,20 +27,20 @@ async fn overlapping_chunks_yield_each_change_once() {
             end: Bytes::new(),
         };
         let (exact, prefix) = (one_key.key.clone(), format!("/{}", rng.below(4)));
-        let selective = Query {
+        let selective = ChangeQuery {
             ranges: vec![one_key, prefix_range(prefix.as_bytes())],
             events: false,
         };
-        let is_selected = |item: &Item| match item {
-            Item::Revision(one) => {
+        let is_selected = |item: &HistoryItem| match item {
+            HistoryItem::Revision(one) => {
                 let key = &one.changes[0].kv.as_ref().unwrap().key;
                 *key == exact || key.starts_with(prefix.as_bytes())
             }
-            Item::Event(_) => false,
+            HistoryItem::Event(_) => false,
         };
         let (from, to) = (ends[rng.below(10)], ends[ends.len() - 1 - rng.below(10)]);
         let mut expected = items(&steps[from..=to]);
-        let found = read(&archive, &steps[from], &steps[to], &Query::everything()).await;
+        let found = read(&archive, &steps[from], &steps[to], &ChangeQuery::everything()).await;
         assert!(found.unwrap() == expected, "seed {seed}");
         expected.retain(is_selected);
         let found = read(&archive, &steps[from], &steps[to], &selective).await;
@@ -52,7 +52,7 @@ async fn overlapping_chunks_yield_each_change_once() {
 #[tokio::test]
 async fn times_and_revisions_resolve_to_their_positions() {
     for seed in 0..6 {
-        let (mut rng, location) = (Rng(seed), Location::new(false));
+        let (mut rng, location) = (Rng(seed), TestLocation::new(false));
         let steps = history(&mut rng, 40, 1);
         location.put_snapshot(steps[0].mark);
         location.put_chunks(&mut rng, &steps, 8);
@@ -60,28 +60,28 @@ async fn times_and_revisions_resolve_to_their_positions() {
         let archive = location.open().await;
         let resolve = async |target| {
             archive
-                .resolve(target, Scope::default())
+                .resolve(target, TimelineFilter::default())
                 .await
                 .unwrap()
                 .position()
         };
-        for Mark { position, time_ms } in steps.iter().map(|step| step.mark) {
+        for TimedPosition { position, time_ms } in steps.iter().map(|step| step.mark) {
             let first = steps
                 .iter()
                 .find(|step| step.mark.position.revision == position.revision);
             assert_eq!(
-                resolve(Target::Revision(position.revision)).await,
+                resolve(RestoreTarget::Revision(position.revision)).await,
                 first.unwrap().mark.position
             );
             let last = steps.iter().rfind(|step| step.mark.time_ms <= time_ms);
             assert_eq!(
-                resolve(Target::Time(time_ms)).await,
+                resolve(RestoreTarget::Time(time_ms)).await,
                 last.unwrap().mark.position,
                 "seed {seed}"
             );
         }
         assert_eq!(
-            resolve(Target::Newest).await,
+            resolve(RestoreTarget::Newest).await,
             steps[steps.len() - 1].mark.position
         );
     }
@@ -91,14 +91,14 @@ async fn times_and_revisions_resolve_to_their_positions() {
 #[tokio::test]
 async fn any_chunk_corruption_is_detected() {
     for (is_encrypted, rounds) in [(false, 300), (true, 20)] {
-        let (mut rng, location) = (Rng(1), Location::new(is_encrypted));
+        let (mut rng, location) = (Rng(1), TestLocation::new(is_encrypted));
         let steps = history(&mut rng, 30, 5);
         let middle = complete(&steps)[8];
         location.put_snapshot(steps[0].mark);
         location.put_chunk(&steps[..=middle]);
         let path = location.put_chunk(&steps[middle..]);
         let intact = std::fs::read(&path).unwrap();
-        let nearest = Point::at(location.timeline, steps[middle].mark);
+        let nearest = RestorePoint::at(location.timeline, steps[middle].mark);
         for round in 0..rounds {
             let (mut bytes, at) = (intact.clone(), rng.below(intact.len()));
             match round % 4 {
@@ -111,7 +111,7 @@ async fn any_chunk_corruption_is_detected() {
                 &location.open().await,
                 &steps[0],
                 &steps[steps.len() - 1],
-                &Query::everything(),
+                &ChangeQuery::everything(),
             )
             .await;
             let error = found.unwrap_err().to_string();
@@ -127,7 +127,7 @@ async fn any_chunk_corruption_is_detected() {
 
 #[tokio::test]
 async fn single_key_query_skips_unrelated_blocks() {
-    let (mut rng, location) = (Rng(2), Location::new(false));
+    let (mut rng, location) = (Rng(2), TestLocation::new(false));
     let steps = history(&mut rng, 40, 9000);
     location.put_snapshot(steps[0].mark);
     let path = location.put_chunk(&steps);
@@ -136,7 +136,7 @@ async fn single_key_query_skips_unrelated_blocks() {
     std::fs::write(path, bytes).unwrap();
     let archive = location.open().await;
     let read_prefix = async |prefix: &str| {
-        let query = Query {
+        let query = ChangeQuery {
             ranges: vec![prefix_range(prefix.as_bytes())],
             events: false,
         };
@@ -149,9 +149,9 @@ async fn single_key_query_skips_unrelated_blocks() {
 /// A reader tolerates a merge that replaces the listed chunks, and a corrupt chunk that has a copy.
 #[tokio::test]
 async fn reader_falls_back_on_missing_or_corrupt_chunk() {
-    let (mut rng, location) = (Rng(3), Location::new(false));
+    let (mut rng, location) = (Rng(3), TestLocation::new(false));
     let steps = history(&mut rng, 30, 5);
-    let (first, last, query) = (&steps[0], &steps[steps.len() - 1], Query::everything());
+    let (first, last, query) = (&steps[0], &steps[steps.len() - 1], ChangeQuery::everything());
     location.put_snapshot(first.mark);
     let tails = [
         location.put_chunk(&steps[..=10]),
@@ -170,7 +170,7 @@ async fn reader_falls_back_on_missing_or_corrupt_chunk() {
 
 #[tokio::test]
 async fn errors_report_cause_and_nearest_restorable_point() {
-    let (mut rng, mut location) = (Rng(4), Location::new(false));
+    let (mut rng, mut location) = (Rng(4), TestLocation::new(false));
     let steps = history(&mut rng, 200, 1);
     let at = |revision| {
         steps
@@ -186,17 +186,25 @@ async fn errors_report_cause_and_nearest_restorable_point() {
     location.put_chunk(&steps[at(50)..=at(60)]);
     let archive = location.open().await;
     for (target, cause, nearest) in [
-        (Target::Revision(2), "before the beginning", 5),
-        (Target::Time(START_MS - 1), "before the beginning", 5),
-        (Target::Revision(12), "in a gap", 10),
-        (Target::Time(steps[at(30)].mark.time_ms - 1), "in a gap", 30),
-        (Target::Revision(55), "a chunk of timeline 2 is missing", 40),
-        (Target::Newest, "a chunk of timeline 2 is missing", 40),
-        (Target::Revision(61), "after the end", 40),
-        (Target::Time(u64::MAX), "after the end", 40),
+        (RestoreTarget::Revision(2), "before the beginning", 5),
+        (RestoreTarget::Time(START_MS - 1), "before the beginning", 5),
+        (RestoreTarget::Revision(12), "in a gap", 10),
+        (
+            RestoreTarget::Time(steps[at(30)].mark.time_ms - 1),
+            "in a gap",
+            30,
+        ),
+        (
+            RestoreTarget::Revision(55),
+            "a chunk of timeline 2 is missing",
+            40,
+        ),
+        (RestoreTarget::Newest, "a chunk of timeline 2 is missing", 40),
+        (RestoreTarget::Revision(61), "after the end", 40),
+        (RestoreTarget::Time(u64::MAX), "after the end", 40),
     ] {
         let error = archive
-            .resolve(target, Scope::default())
+            .resolve(target, TimelineFilter::default())
             .await
             .unwrap_err()
             .to_string();
@@ -215,22 +223,22 @@ async fn errors_report_cause_and_nearest_restorable_point() {
 /// A revision number that a restored cluster has reused is never resolved silently.
 #[tokio::test]
 async fn revision_in_two_histories_is_ambiguous() {
-    let (mut rng, mut location) = (Rng(5), Location::new(false));
+    let (mut rng, mut location) = (Rng(5), TestLocation::new(false));
     let old = history(&mut rng, 40, 1);
     location.put_snapshot(old[0].mark);
     location.put_chunk(&old);
     // The same cluster ID: it was restored twice with the same flags.
     location.timeline.number = 2;
-    let mut restored = vec![Step {
+    let mut restored = vec![HistoryStep {
         item: None,
         mark: old[0].mark,
     }];
-    let mark = Mark {
-        position: Position::new(2, 0),
+    let mark = TimedPosition {
+        position: TimelinePosition::new(2, 0),
         time_ms: START_MS + 60_000,
     };
-    let item = Some(Item::Revision(change(&mut rng, 2, 0, mark.time_ms, 1)));
-    restored.push(Step { item, mark });
+    let item = Some(HistoryItem::Revision(change(&mut rng, 2, 0, mark.time_ms, 1)));
+    restored.push(HistoryStep { item, mark });
     location.put_snapshot(old[0].mark);
     location.put_chunk(&restored);
     let archive = location.open().await;
@@ -238,23 +246,26 @@ async fn revision_in_two_histories_is_ambiguous() {
         archive
             .resolve(
                 target,
-                Scope {
+                TimelineFilter {
                     timeline,
                     cluster_id: None,
                 },
             )
             .await
     };
-    let error = resolve(Target::Revision(2), None).await.unwrap_err().to_string();
+    let error = resolve(RestoreTarget::Revision(2), None)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(
         error.contains("ambiguous") && error.contains("--timeline"),
         "{error}"
     );
     for (target, timeline, expected) in [
-        (Target::Revision(2), Some(1), 1),
-        (Target::Revision(1), None, 1),
-        (Target::Revision(3), None, 1),
-        (Target::Newest, None, 2),
+        (RestoreTarget::Revision(2), Some(1), 1),
+        (RestoreTarget::Revision(1), None, 1),
+        (RestoreTarget::Revision(3), None, 1),
+        (RestoreTarget::Newest, None, 2),
     ] {
         assert_eq!(
             resolve(target, timeline).await.unwrap().timeline.number,
@@ -266,7 +277,7 @@ async fn revision_in_two_histories_is_ambiguous() {
 
 #[tokio::test]
 async fn encrypted_archive_can_be_listed_but_not_read_without_key() {
-    let (mut rng, mut location) = (Rng(6), Location::new(true));
+    let (mut rng, mut location) = (Rng(6), TestLocation::new(true));
     let steps = history(&mut rng, 10, 1);
     location.put_snapshot(steps[0].mark);
     let stored = std::fs::read(location.put_chunk(&steps)).unwrap();

@@ -18,14 +18,14 @@ use prost::Message;
 use super::*;
 
 /// A store that records its history as steps.
-struct Recorder {
+struct RecordingStore {
     keeper: DiskStore,
     store: Store,
     index: u64,
-    steps: Vec<Step>,
+    steps: Vec<HistoryStep>,
 }
 
-impl Recorder {
+impl RecordingStore {
     fn new() -> Self {
         let (keeper, store) = DiskStore::open(Arc::new(MemDisk::new()), Options::default()).unwrap();
         let mut recorder = Self {
@@ -61,7 +61,7 @@ impl Recorder {
         let changes = view.records_after(Revision(before.revision)).map(|record| {
             let (sub, kv) = (record.sub(), KeyValue::decode(record.encoded()).ok());
             let changes = vec![message!(KeyChange { sub, kv })];
-            Item::Revision(message!(RevisionChanges {
+            HistoryItem::Revision(message!(RevisionChanges {
                 revision,
                 time_ms,
                 changes
@@ -69,28 +69,28 @@ impl Recorder {
         });
         let events = view.journal().events_from(before.sequence + 1).map(|event| {
             let (sequence, payload) = (event.sequence, event.payload);
-            Item::Event(message!(JournalEvent {
+            HistoryItem::Event(message!(JournalEvent {
                 sequence,
                 revision,
                 time_ms,
                 payload
             }))
         });
-        self.steps.extend(changes.chain(events).map(|item| Step {
+        self.steps.extend(changes.chain(events).map(|item| HistoryStep {
             item: Some(item),
             mark,
         }));
     }
 
-    fn mark(&mut self) -> Mark {
+    fn mark(&mut self) -> TimedPosition {
         let view = self.store.publish();
-        Mark {
-            position: Position::new(view.revision().get(), view.journal().last_sequence()),
+        TimedPosition {
+            position: TimelinePosition::new(view.revision().get(), view.journal().last_sequence()),
             time_ms: START_MS + self.index,
         }
     }
 
-    fn put_snapshot(&mut self, location: &Location) -> PathBuf {
+    fn put_snapshot(&mut self, location: &TestLocation) -> PathBuf {
         let source = ArchiveSource::new(self.keeper.snapshot(&self.store.publish()).unwrap());
         let mut bytes = Vec::new();
         while (bytes.len() as u64) < source.bytes() {
@@ -102,7 +102,7 @@ impl Recorder {
     }
 
     /// Stores the steps recorded since the last call as a chunk.
-    fn put_chunk(&mut self, location: &Location) -> PathBuf {
+    fn put_chunk(&mut self, location: &TestLocation) -> PathBuf {
         let path = location.put_chunk(&self.steps);
         self.steps.drain(..self.steps.len() - 1);
         path
@@ -110,15 +110,15 @@ impl Recorder {
 }
 
 /// Creates a location with no excluded prefixes and an initial snapshot of an empty store.
-fn started() -> (Location, Recorder, PathBuf) {
-    let (mut location, mut recorder) = (Location::new(false), Recorder::new());
+fn started() -> (TestLocation, RecordingStore, PathBuf) {
+    let (mut location, mut recorder) = (TestLocation::new(false), RecordingStore::new());
     location.excluded.clear();
     let snapshot = recorder.put_snapshot(&location);
     (location, recorder, snapshot)
 }
 
 /// Returns the cluster ID and the state.
-async fn restore(location: &Location, target: Target) -> (String, Arc<View>) {
+async fn restore(location: &TestLocation, target: RestoreTarget) -> (String, Arc<View>) {
     #[derive(Parser)]
     struct Line {
         #[command(flatten)]
@@ -127,7 +127,7 @@ async fn restore(location: &Location, target: Target) -> (String, Arc<View>) {
     let (archive, scratch) = (location.open().await, tempfile::tempdir().unwrap());
     let mut arguments = Line::parse_from(["restore", "archive"]).arguments;
     arguments.data_dir = scratch.path().join("data");
-    let point = archive.resolve(target, Scope::default()).await.unwrap();
+    let point = archive.resolve(target, TimelineFilter::default()).await.unwrap();
     let (json, _) = archive.restore(point, &arguments, scratch.path()).await.unwrap();
     let disk = Arc::new(RealDisk::open(&arguments.data_dir).unwrap());
     (
@@ -152,9 +152,9 @@ async fn cluster_id_is_derived_from_restored_state() {
         recorder.put("/events/a", 0);
         recorder.put("/app/a", 1);
         recorder.put_chunk(&location);
-        let (id, state) = restore(&location, Target::Revision(3)).await;
+        let (id, state) = restore(&location, RestoreTarget::Revision(3)).await;
         let compare = async || {
-            let (other_id, other) = restore(&location, Target::Newest).await;
+            let (other_id, other) = restore(&location, RestoreTarget::Newest).await;
             [other_id == id, other.sections() == state.sections()]
         };
         recorder.put_snapshot(&location);
@@ -181,14 +181,17 @@ async fn keys_keep_leases_when_lease_events_are_dropped() {
             }
         }
         for step in &mut recorder.steps {
-            if let Some(Item::Event(event)) = &mut step.item
+            if let Some(HistoryItem::Event(event)) = &mut step.item
                 && rng.below(2) == 0
             {
                 *event = placeholder(event.sequence, event.revision, event.time_ms);
             }
         }
         recorder.put_chunk(&location);
-        let (expected, (id, found)) = (recorder.store.publish(), restore(&location, Target::Newest).await);
+        let (expected, (id, found)) = (
+            recorder.store.publish(),
+            restore(&location, RestoreTarget::Newest).await,
+        );
         let keys = |view: &View| {
             let attached = (1..5).map(|id| Vec::from_iter(view.leases().key_copies(LeaseId(id))));
             (view.hash_at(view.revision()), Vec::from_iter(attached))
@@ -196,7 +199,7 @@ async fn keys_keep_leases_when_lease_events_are_dropped() {
         assert_eq!(keys(&found), keys(&expected), "seed {seed}");
         if seed == 0 {
             recorder.put_snapshot(&location);
-            let (exact_id, exact) = restore(&location, Target::Newest).await;
+            let (exact_id, exact) = restore(&location, RestoreTarget::Newest).await;
             assert!(exact.sections() == expected.sections() && exact_id != id);
         }
     }
@@ -218,7 +221,7 @@ async fn settings_change_leaves_no_gap() {
         location.change_settings(&[]);
     }
     for (revision, keys) in [(4, 2), (6, 1), (9, 1), (10, 3)] {
-        let (_, state) = restore(&location, Target::Revision(revision)).await;
+        let (_, state) = restore(&location, RestoreTarget::Revision(revision)).await;
         assert_eq!((state.revision().get(), state.sizes().keys), (revision, keys));
     }
 }
@@ -236,7 +239,7 @@ async fn key_state_falls_back_to_older_snapshot() {
     std::fs::write(path, bytes).unwrap();
     let (archive, point, mut version) = (
         location.open().await,
-        Point::at(location.timeline, recorder.mark()),
+        RestorePoint::at(location.timeline, recorder.mark()),
         0,
     );
     let mut visit = |pair: KeyValue| {

@@ -8,14 +8,14 @@ use almadia_snapshot::etcd::record_of;
 use almadia_store::Record;
 use bytes::Bytes;
 
-use super::listing::Listing;
+use super::listing::KineListing;
 use crate::error::CommandError;
 use crate::output::escaped;
 
 /// Maximum number of keys listed in a message. The rest are only counted.
 const NAMED_KEYS_MAX: usize = 5;
 
-pub(super) struct Difference {
+pub(super) struct KeyspaceDiff {
     /// The keys that are missing or different in the target, ordered by their kine revision.
     written: BTreeSet<(i64, Bytes)>,
     /// The keys without a TTL that only the target has.
@@ -24,9 +24,9 @@ pub(super) struct Difference {
     expired: Vec<Bytes>,
 }
 
-impl Difference {
+impl KeyspaceDiff {
     /// The difference from an empty target. Pass all the target's keys to [`Self::compare`].
-    pub(super) fn from_empty(listing: &Listing) -> Self {
+    pub(super) fn from_empty(listing: &KineListing) -> Self {
         Self {
             written: listing.revisions().collect(),
             deleted: Vec::new(),
@@ -34,7 +34,7 @@ impl Difference {
         }
     }
 
-    pub(super) fn compare(&mut self, listing: &Listing, copies: &[KeyValue]) -> Result<(), CommandError> {
+    pub(super) fn compare(&mut self, listing: &KineListing, copies: &[KeyValue]) -> Result<(), CommandError> {
         for copy in copies {
             match listing.get(&copy.key)? {
                 Some(original) if original == *copy => {
@@ -90,7 +90,7 @@ impl Difference {
     /// observe this, because all revisions before that of the listing are compacted.
     pub(super) fn records(
         &self,
-        listing: &Listing,
+        listing: &KineListing,
         copied: i64,
     ) -> impl Iterator<Item = Result<Record, CommandError>> {
         let tombstones = self
@@ -120,7 +120,7 @@ mod tests {
     use crate::migrate::kine::listing::tests::pair;
 
     /// Computes the difference between two key sets, in which each key has a revision and a TTL.
-    fn between(kine: &[(&str, i64, i64)], target: &[(&str, i64, i64)]) -> (Listing, Difference) {
+    fn between(kine: &[(&str, i64, i64)], target: &[(&str, i64, i64)]) -> (KineListing, KeyspaceDiff) {
         let pairs = |keys: &[(&str, i64, i64)]| -> Vec<KeyValue> {
             let stored = |&(key, revision, ttl): &(&str, i64, i64)| KeyValue {
                 version: 1,
@@ -128,9 +128,9 @@ mod tests {
             };
             keys.iter().map(stored).collect()
         };
-        let mut listing = Listing::new(100).unwrap();
+        let mut listing = KineListing::new(100).unwrap();
         listing.add(&pairs(kine)).unwrap();
-        let mut difference = Difference::from_empty(&listing);
+        let mut difference = KeyspaceDiff::from_empty(&listing);
         difference.compare(&listing, &pairs(target)).unwrap();
         (listing, difference)
     }

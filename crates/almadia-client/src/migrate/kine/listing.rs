@@ -21,7 +21,7 @@ const REVISION_MIN: i64 = 2;
 
 /// The keys of kine at one revision. kine lists by key but the target imports by revision, so the values are buffered
 /// in an anonymous file, which is removed even if the process crashes.
-pub(super) struct Listing {
+pub(super) struct KineListing {
     pub(super) revision: i64,
     /// When `revision` was current.
     pub(super) taken_at: Instant,
@@ -39,7 +39,7 @@ struct Entry {
     value_bytes: usize,
 }
 
-impl Listing {
+impl KineListing {
     pub(super) fn new(revision: i64) -> Result<Self, CommandError> {
         Ok(Self {
             revision,
@@ -147,7 +147,7 @@ pub(super) mod tests {
     #[test]
     fn key_is_assigned_version_and_valid_create_revision() {
         for (listed, stored) in [(0, 9), (1, 9), (2, 2), (9, 9), (10, 9)] {
-            let (mut listing, mut pair) = (Listing::new(20).unwrap(), pair("/a", 9, 60));
+            let (mut listing, mut pair) = (KineListing::new(20).unwrap(), pair("/a", 9, 60));
             pair.create_revision = listed;
             listing.add(std::slice::from_ref(&pair)).unwrap();
             (pair.create_revision, pair.version) = (stored, 1);
@@ -157,7 +157,7 @@ pub(super) mod tests {
 
     #[test]
     fn each_positive_ttl_becomes_one_lease() {
-        let mut listing = Listing::new(20).unwrap();
+        let mut listing = KineListing::new(20).unwrap();
         let ttls = [("/a", 3660), ("/b", 0), ("/c", 15), ("/d", 3660), ("/e", -1)];
         listing.add(&ttls.map(|(key, ttl)| pair(key, 5, ttl))).unwrap();
         let leases: Vec<_> = listing

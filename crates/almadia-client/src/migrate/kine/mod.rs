@@ -11,16 +11,16 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use self::difference::Difference;
-use self::listing::Listing;
-use self::source::Kine;
+use self::difference::KeyspaceDiff;
+use self::listing::KineListing;
+use self::source::KineSource;
 pub(super) use self::source::is_kine;
-use super::target::Target;
-use super::{RETRY_PAUSE, Stop};
+use super::target::MigrationTarget;
+use super::{MigrationError, RETRY_PAUSE};
 use crate::cluster::Cluster;
 use crate::error::CommandError;
 use crate::output::{Report, tell};
-use crate::progress::Progress;
+use crate::progress::ProgressReporter;
 
 /// A fixed source ID, since kine has no cluster ID. Each pass's comparison detects a different database instead.
 const SOURCE_ID: u64 = u64::from_be_bytes(*b"\0\0\0\0kine");
@@ -43,10 +43,10 @@ pub(super) async fn run(
     cluster: &Cluster,
     cuts_over: bool,
 ) -> Result<Report, CommandError> {
-    let kine = Kine::new(source);
+    let kine = KineSource::new(source);
     // A kine that cannot read its database must not leave the target closed for writes.
     kine.revision().await?;
-    let mut target = Target::begin(cluster, SOURCE_ID).await?;
+    let mut target = MigrationTarget::begin(cluster, SOURCE_ID).await?;
     if target.is_finished() {
         return already_finished(&kine, &target).await;
     }
@@ -69,12 +69,15 @@ pub(super) async fn run(
 }
 
 /// Synchronizes the target to kine's current revision, and returns the differences that were found.
-async fn pass(kine: &Kine, target: &mut Target) -> Result<(Listing, Difference), CommandError> {
+async fn pass(
+    kine: &KineSource,
+    target: &mut MigrationTarget,
+) -> Result<(KineListing, KeyspaceDiff), CommandError> {
     let (listing, difference) = compare(kine, target, target.revision()).await?;
     difference.check_continues(target.revision(), listing.revision)?;
     // Only the newest version of each key is copied, so all earlier revisions must count as compacted.
     target.restart(listing.revision, None);
-    let (mut progress, total) = (Progress::new(), difference.len() as u64);
+    let (mut progress, total) = (ProgressReporter::new(), difference.len() as u64);
     for (done, record) in (1..).zip(difference.records(&listing, target.revision())) {
         target.push(&record?).await?;
         progress.show_share(done, total, || format!("{done} of {total} changes copied"));
@@ -84,10 +87,14 @@ async fn pass(kine: &Kine, target: &mut Target) -> Result<(Listing, Difference),
 }
 
 /// Compares kine's current keys with the target's at `revision`.
-async fn compare(kine: &Kine, target: &Target, revision: i64) -> Result<(Listing, Difference), CommandError> {
-    let attempt = async || -> Result<_, Stop> {
+async fn compare(
+    kine: &KineSource,
+    target: &MigrationTarget,
+    revision: i64,
+) -> Result<(KineListing, KeyspaceDiff), CommandError> {
+    let attempt = async || -> Result<_, MigrationError> {
         let listing = kine.list().await?;
-        let mut difference = Difference::from_empty(&listing);
+        let mut difference = KeyspaceDiff::from_empty(&listing);
         let mut pages = target.pages_at(revision, false).await?;
         while let Some(page) = pages.next().await? {
             difference.compare(&listing, &page)?;
@@ -97,9 +104,11 @@ async fn compare(kine: &Kine, target: &Target, revision: i64) -> Result<(Listing
     for _ in 0..COMPARISONS_MAX {
         match attempt().await {
             Ok(compared) => return Ok(compared),
-            Err(Stop::Failed(error)) => return Err(error),
-            Err(Stop::Outdated(reason)) => tell(format_args!("almadia: {reason}; reading all keys again")),
-            Err(Stop::Interrupted) => break,
+            Err(MigrationError::Failed(error)) => return Err(error),
+            Err(MigrationError::Outdated(reason)) => {
+                tell(format_args!("almadia: {reason}; reading all keys again"))
+            }
+            Err(MigrationError::Interrupted) => break,
         }
         sleep(RETRY_PAUSE).await;
     }
@@ -109,7 +118,11 @@ async fn compare(kine: &Kine, target: &Target, revision: i64) -> Result<(Listing
 }
 
 /// Repeats passes until the target matches kine, ignoring expired keys, after [`QUIET_MIN`] without a write.
-async fn copy_until_quiet(kine: &Kine, target: &mut Target, first: Listing) -> Result<Listing, CommandError> {
+async fn copy_until_quiet(
+    kine: &KineSource,
+    target: &mut MigrationTarget,
+    first: KineListing,
+) -> Result<KineListing, CommandError> {
     tell(format_args!(
         "almadia: copied {} keys; checking for {} s that no client writes to kine",
         first.len(),
@@ -157,7 +170,11 @@ fn unconfirmed(error: CommandError) -> CommandError {
 }
 
 /// Checks for writes that kine accepted between the last pass and the target becoming writable.
-async fn check_late_writes(kine: &Kine, target: &Target, revision: i64) -> Result<(), CommandError> {
+async fn check_late_writes(
+    kine: &KineSource,
+    target: &MigrationTarget,
+    revision: i64,
+) -> Result<(), CommandError> {
     let late_writes = async {
         if kine.revision().await? == revision {
             return Ok::<_, CommandError>(None);
@@ -179,7 +196,7 @@ async fn check_late_writes(kine: &Kine, target: &Target, revision: i64) -> Resul
 }
 
 /// Handles a finished migration. The cut-over revision is not recorded, so differences may come from either side.
-async fn already_finished(kine: &Kine, target: &Target) -> Result<Report, CommandError> {
+async fn already_finished(kine: &KineSource, target: &MigrationTarget) -> Result<Report, CommandError> {
     let (listing, difference) = compare(kine, target, target.revision()).await?;
     match difference.describe_writes() {
         None => Ok(finished(
@@ -195,7 +212,7 @@ async fn already_finished(kine: &Kine, target: &Target) -> Result<Report, Comman
     }
 }
 
-fn finished(outcome: &str, target: &Target, listing: &Listing) -> Report {
+fn finished(outcome: &str, target: &MigrationTarget, listing: &KineListing) -> Report {
     let (revision, keys, urls) = (listing.revision, listing.len(), target.urls());
     let text = format!(
         "{outcome} at revision {revision}: {keys} keys, identical in kine and the new cluster\nstop kine, which \

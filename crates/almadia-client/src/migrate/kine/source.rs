@@ -8,11 +8,11 @@ use bytes::Bytes;
 use tokio::time::sleep;
 use tonic::Code;
 
-use super::listing::Listing;
+use super::listing::KineListing;
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
-use crate::migrate::{Stop, between, patient, range};
-use crate::progress::Progress;
+use crate::migrate::{MigrationError, between, patient, range};
+use crate::progress::ProgressReporter;
 
 /// kine creates this key at startup. For a missing key, older releases answer with a cached revision.
 const HEALTH_KEY: Bytes = Bytes::from_static(b"/registry/health");
@@ -31,7 +31,7 @@ const PAGE_KEYS_MAX: i64 = 1000;
 /// within milliseconds, or gives up on it after a second.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
-pub(super) struct Kine {
+pub(super) struct KineSource {
     cluster: Cluster,
 }
 
@@ -57,7 +57,7 @@ fn describes_kine(response: &MemberListResponse) -> bool {
         && matches!(&response.members[..], [member] if member.id == 0 && member.name == "kine")
 }
 
-impl Kine {
+impl KineSource {
     pub(super) fn new(source: &Cluster) -> Self {
         Self {
             cluster: patient(source),
@@ -71,8 +71,8 @@ impl Kine {
     }
 
     /// All keys at the current revision.
-    pub(super) async fn list(&self) -> Result<Listing, Stop> {
-        let mut listing = Listing::new(self.revision().await?)?;
+    pub(super) async fn list(&self) -> Result<KineListing, MigrationError> {
+        let mut listing = KineListing::new(self.revision().await?)?;
         sleep(SETTLE_TIME).await;
         read_all(&mut listing, PAGE_KEYS_MAX, async |request| {
             range(&self.cluster, request).await
@@ -83,11 +83,11 @@ impl Kine {
 }
 
 async fn read_all(
-    listing: &mut Listing,
+    listing: &mut KineListing,
     limit: i64,
     read: impl AsyncFn(RangeRequest) -> Result<RangeResponse, CommandError>,
-) -> Result<(), Stop> {
-    let mut progress = Progress::new();
+) -> Result<(), MigrationError> {
+    let mut progress = ProgressReporter::new();
     for (start, end) in RANGES {
         let mut request = RangeRequest {
             revision: listing.revision,
@@ -104,14 +104,16 @@ async fn read_all(
                 break;
             };
             if listing.len() == before_page {
-                return Err(Stop::Outdated("kine returned the same page twice".to_owned()));
+                return Err(MigrationError::Outdated(
+                    "kine returned the same page twice".to_owned(),
+                ));
             }
             // Releases differ in whether they return the start key, and some require that it exists.
             request.key = Bytes::copy_from_slice(&last.key);
         }
         // kine takes a query that its database cut short for complete. Other ranges count internal keys too.
         if (start, end) == SLASH_RANGE && listing.len() - before_range < announced {
-            return Err(Stop::Outdated(
+            return Err(MigrationError::Outdated(
                 "kine returned fewer keys than it counted".to_owned(),
             ));
         }
@@ -119,12 +121,12 @@ async fn read_all(
     Ok(())
 }
 
-fn page_failed(error: CommandError) -> Stop {
+fn page_failed(error: CommandError) -> MigrationError {
     match error {
         CommandError::Refused {
             code: Code::OutOfRange,
             message,
-        } => Stop::Outdated(format!(
+        } => MigrationError::Outdated(format!(
             "kine no longer serves the revision being read ({message})"
         )),
         error => read_failed(error).into(),
@@ -206,7 +208,7 @@ mod tests {
     }
 
     fn keys_read(limit: i64, serve: impl Fn(&RangeRequest) -> RangeResponse) -> Result<usize, String> {
-        let mut listing = Listing::new(100).unwrap();
+        let mut listing = KineListing::new(100).unwrap();
         let read = async |request: RangeRequest| {
             assert_eq!(request.revision, 100);
             Ok(serve(&request))
@@ -216,7 +218,7 @@ mod tests {
             .expect("nothing waits")
         {
             Ok(()) => Ok(listing.len()),
-            Err(Stop::Outdated(reason)) => Err(reason),
+            Err(MigrationError::Outdated(reason)) => Err(reason),
             Err(_) => panic!("another attempt may succeed"),
         }
     }

@@ -11,7 +11,7 @@ const START: i64 = 56 * YEAR;
 /// A simulated cluster that appends an entry after each synchronization round.
 struct Cluster {
     rules: ClockRules,
-    anchor: Option<Anchor>,
+    anchor: Option<ClockAnchor>,
     log_time_ms: u64,
     elapsed_ms: i64,
 }
@@ -27,9 +27,9 @@ impl Cluster {
         }
     }
 
-    fn round(&self, voters_count: usize, errors: &[i64]) -> Round {
+    fn round(&self, voters_count: usize, errors: &[i64]) -> ClockSyncRound {
         let reading = |error: &i64| (START + self.elapsed_ms + error) as u64;
-        Round {
+        ClockSyncRound {
             voters_count,
             readings: errors.iter().map(reading).collect(),
             is_overdue: true,
@@ -127,13 +127,13 @@ fn new_cluster_uses_majority_or_earliest_clock() {
 fn initial_time_waits_for_majority_and_tie_breaker() {
     let cluster = Cluster::start(None);
     let first = |errors: &[i64], is_overdue| {
-        let round = Round {
+        let round = ClockSyncRound {
             is_overdue,
             ..cluster.round(3, errors)
         };
         ClockRules::default().next(None, &round).is_some()
     };
-    let replaying = Round {
+    let replaying = ClockSyncRound {
         is_log_applied: false,
         ..cluster.round(2, &[-YEAR, 0])
     };

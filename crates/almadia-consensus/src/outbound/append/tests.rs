@@ -20,11 +20,11 @@ fn at(index: u64) -> RaftLogId {
 }
 
 /// Builds a batch whose preceding entries are all committed.
-fn batch(after: u64, count: u64) -> AppendEntriesRequest<Types> {
+fn batch(after: u64, count: u64) -> AppendEntriesRequest<TypeConfig> {
     batch_from(LEADER, after, count)
 }
 
-fn batch_from(origin: MemberId, after: u64, count: u64) -> AppendEntriesRequest<Types> {
+fn batch_from(origin: MemberId, after: u64, count: u64) -> AppendEntriesRequest<TypeConfig> {
     let entry = |index| RaftEntry {
         log_id: at(index),
         payload: EntryPayload::Normal(Payload(Proposal::new(origin, Ticket(index), &Bytes::new()))),
@@ -43,7 +43,7 @@ fn batch_from(origin: MemberId, after: u64, count: u64) -> AppendEntriesRequest<
 
 fn shared() -> SharedState {
     SharedState {
-        announced: Announcements::default(),
+        announced: SentLeaderState::default(),
         peer_metrics: Arc::default(),
         liveness: Arc::new(Liveness::new(Settings::default())),
         purge_guards: PurgeGuards::default(),
@@ -100,7 +100,7 @@ async fn stream_stays_open_while_peer_reports_pending_syncs() {
 }
 
 /// Sends each batch after its pause. Returns the commit index and delay of each frame without entries.
-async fn lone_commits(batches: Vec<(Duration, AppendEntriesRequest<Types>)>) -> Vec<(u64, Duration)> {
+async fn lone_commits(batches: Vec<(Duration, AppendEntriesRequest<TypeConfig>)>) -> Vec<(u64, Duration)> {
     let (mut idle_pipe, (pipe, mut peer)) = (None, Pipe::pair());
     let given = Arc::new(std::sync::Mutex::new(Instant::now()));
     let noted = given.clone();

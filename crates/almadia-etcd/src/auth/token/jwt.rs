@@ -4,7 +4,7 @@
 //! can be verified but not issued. The configured signing method is always used, regardless of the token header.
 
 use super::Claims;
-use super::keys::Keys;
+use super::keys::JwtKeys;
 use crate::auth::base64;
 use serde_json::{Value, json};
 use std::fmt;
@@ -36,7 +36,7 @@ pub enum JwtError {
 /// The key, method and lifetime of JSON Web Tokens. Cheap to clone.
 #[derive(Clone)]
 pub struct Jwt {
-    keys: Arc<Keys>,
+    keys: Arc<JwtKeys>,
     ttl: Duration,
 }
 
@@ -63,7 +63,7 @@ impl Jwt {
         public: Option<&[u8]>,
         ttl: Duration,
     ) -> Result<Self, JwtError> {
-        let keys = Arc::new(Keys::new(method, private, public)?);
+        let keys = Arc::new(JwtKeys::new(method, private, public)?);
         Ok(Self { keys, ttl })
     }
 

@@ -3,7 +3,7 @@
 //! The keys were generated for these tests and protect nothing.
 
 use super::jwt::{Jwt, JwtError};
-use super::{Claims, TokenKind, Tokens};
+use super::{Claims, TokenKind, TokenProvider};
 use crate::auth::base64;
 use crate::error::ApiError;
 use almadia_command::{
@@ -164,12 +164,12 @@ fn accepts_third_party_claims_and_rejects_forgeries() {
 }
 
 /// Auth state with the users root and ann, built by applying commands.
-struct Users {
+struct TokenTestFixture {
     store: Store,
     index: u64,
 }
 
-impl Users {
+impl TokenTestFixture {
     fn new() -> Self {
         let mut users = Self {
             store: Store::empty(),
@@ -219,15 +219,15 @@ impl Users {
 fn auth_changes_invalidate_simple_and_jwt_tokens() {
     let jwt = Jwt::new("EdDSA", Some(key!("ed.pem")), None, TTL).unwrap();
     let (simple, jwt) = (
-        Tokens::new(TokenKind::Simple { ttl: TTL }),
-        Tokens::new(TokenKind::Jwt(jwt)),
+        TokenProvider::new(TokenKind::Simple { ttl: TTL }),
+        TokenProvider::new(TokenKind::Jwt(jwt)),
     );
-    let mut users = Users::new();
+    let mut users = TokenTestFixture::new();
     let before = users.auth();
     let tokens = [&simple, &jwt].map(|tokens| tokens.issue(&before, "ann", 0).unwrap());
-    let seen = |users: &Users| {
+    let seen = |users: &TokenTestFixture| {
         let auth = users.auth();
-        let verify = |tokens: &Tokens, token: &str| {
+        let verify = |tokens: &TokenProvider, token: &str| {
             tokens
                 .verify(&auth, token, 1)
                 .map(|actor| (actor.user, actor.auth_revision))
@@ -255,17 +255,17 @@ fn auth_changes_invalidate_simple_and_jwt_tokens() {
         assert!(tokens.verify(&users.auth(), &token, 1).is_ok());
     }
     let public = Jwt::new("EdDSA", None, Some(key!("ed.pub")), TTL).unwrap();
-    let refused = Tokens::new(TokenKind::Jwt(public)).issue(&before, "ann", 0);
+    let refused = TokenProvider::new(TokenKind::Jwt(public)).issue(&before, "ann", 0);
     assert_eq!(refused, Err(ApiError::VerifyOnly));
 }
 
 /// Using a token extends its lifetime on that member. An unused token expires permanently.
 #[test]
 fn simple_token_is_renewed_on_use() {
-    let users = Users::new();
+    let users = TokenTestFixture::new();
     let (here, there) = (
-        Tokens::new(TokenKind::Simple { ttl: TTL }),
-        Tokens::new(TokenKind::Simple { ttl: TTL }),
+        TokenProvider::new(TokenKind::Simple { ttl: TTL }),
+        TokenProvider::new(TokenKind::Simple { ttl: TTL }),
     );
     let token = here.issue(&users.auth(), "ann", 0).unwrap();
     for minute in 0..10 {

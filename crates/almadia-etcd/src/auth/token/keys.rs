@@ -15,7 +15,7 @@ use x509_parser::prelude::FromDer;
 
 /// The algorithm of a signing method.
 #[derive(Clone, Copy)]
-enum Scheme {
+enum SigningScheme {
     Hmac(&'static hmac::Algorithm),
     Rsa(&'static dyn RsaEncoding, &'static dyn VerificationAlgorithm),
     Ecdsa(&'static EcdsaSigningAlgorithm, &'static dyn VerificationAlgorithm),
@@ -23,69 +23,69 @@ enum Scheme {
 }
 
 /// The supported signing methods, as in etcd.
-static METHODS: [(&str, Scheme); 13] = [
-    ("HS256", Scheme::Hmac(&hmac::HMAC_SHA256)),
-    ("HS384", Scheme::Hmac(&hmac::HMAC_SHA384)),
-    ("HS512", Scheme::Hmac(&hmac::HMAC_SHA512)),
+static METHODS: [(&str, SigningScheme); 13] = [
+    ("HS256", SigningScheme::Hmac(&hmac::HMAC_SHA256)),
+    ("HS384", SigningScheme::Hmac(&hmac::HMAC_SHA384)),
+    ("HS512", SigningScheme::Hmac(&hmac::HMAC_SHA512)),
     (
         "RS256",
-        Scheme::Rsa(
+        SigningScheme::Rsa(
             &signature::RSA_PKCS1_SHA256,
             &signature::RSA_PKCS1_2048_8192_SHA256,
         ),
     ),
     (
         "RS384",
-        Scheme::Rsa(
+        SigningScheme::Rsa(
             &signature::RSA_PKCS1_SHA384,
             &signature::RSA_PKCS1_2048_8192_SHA384,
         ),
     ),
     (
         "RS512",
-        Scheme::Rsa(
+        SigningScheme::Rsa(
             &signature::RSA_PKCS1_SHA512,
             &signature::RSA_PKCS1_2048_8192_SHA512,
         ),
     ),
     (
         "PS256",
-        Scheme::Rsa(&signature::RSA_PSS_SHA256, &signature::RSA_PSS_2048_8192_SHA256),
+        SigningScheme::Rsa(&signature::RSA_PSS_SHA256, &signature::RSA_PSS_2048_8192_SHA256),
     ),
     (
         "PS384",
-        Scheme::Rsa(&signature::RSA_PSS_SHA384, &signature::RSA_PSS_2048_8192_SHA384),
+        SigningScheme::Rsa(&signature::RSA_PSS_SHA384, &signature::RSA_PSS_2048_8192_SHA384),
     ),
     (
         "PS512",
-        Scheme::Rsa(&signature::RSA_PSS_SHA512, &signature::RSA_PSS_2048_8192_SHA512),
+        SigningScheme::Rsa(&signature::RSA_PSS_SHA512, &signature::RSA_PSS_2048_8192_SHA512),
     ),
     (
         "ES256",
-        Scheme::Ecdsa(
+        SigningScheme::Ecdsa(
             &signature::ECDSA_P256_SHA256_FIXED_SIGNING,
             &signature::ECDSA_P256_SHA256_FIXED,
         ),
     ),
     (
         "ES384",
-        Scheme::Ecdsa(
+        SigningScheme::Ecdsa(
             &signature::ECDSA_P384_SHA384_FIXED_SIGNING,
             &signature::ECDSA_P384_SHA384_FIXED,
         ),
     ),
     (
         "ES512",
-        Scheme::Ecdsa(
+        SigningScheme::Ecdsa(
             &signature::ECDSA_P521_SHA512_FIXED_SIGNING,
             &signature::ECDSA_P521_SHA512_FIXED,
         ),
     ),
-    ("EdDSA", Scheme::Ed25519),
+    ("EdDSA", SigningScheme::Ed25519),
 ];
 
 /// The signing key, which is absent in verify-only mode.
-enum Private {
+enum JwtSigningKey {
     // Boxed: it is many times as large as the others.
     Hmac(Box<hmac::Key>),
     Rsa(RsaKeyPair, &'static dyn RsaEncoding),
@@ -94,19 +94,19 @@ enum Private {
 }
 
 /// The verifying key, where it differs from the signing key.
-enum Public {
+enum JwtVerifyingKey {
     Same,
     Other(ParsedPublicKey),
 }
 
 /// The signing and verification keys for one signing method.
-pub(super) struct Keys {
+pub(super) struct JwtKeys {
     method: &'static str,
-    private: Option<Private>,
-    public: Public,
+    private: Option<JwtSigningKey>,
+    public: JwtVerifyingKey,
 }
 
-impl Keys {
+impl JwtKeys {
     /// Parses the keys for a method and verifies that they match.
     pub(super) fn new(method: &str, private: Option<&[u8]>, public: Option<&[u8]>) -> Result<Self, JwtError> {
         let method = METHODS.iter().find(|(name, _)| *name == method);
@@ -114,17 +114,17 @@ impl Keys {
         let private = private.filter(|key| !key.is_empty());
         let public = public.filter(|key| !key.is_empty());
         let checks: &'static dyn VerificationAlgorithm = match scheme {
-            Scheme::Hmac(algorithm) => {
+            SigningScheme::Hmac(algorithm) => {
                 let secret = private.ok_or(JwtError::MissingKey)?;
                 let key = hmac::Key::new(*algorithm, secret);
                 return Ok(Self {
                     method,
-                    private: Some(Private::Hmac(Box::new(key))),
-                    public: Public::Same,
+                    private: Some(JwtSigningKey::Hmac(Box::new(key))),
+                    public: JwtVerifyingKey::Same,
                 });
             }
-            Scheme::Rsa(_, checks) | Scheme::Ecdsa(_, checks) => checks,
-            Scheme::Ed25519 => &signature::ED25519,
+            SigningScheme::Rsa(_, checks) | SigningScheme::Ecdsa(_, checks) => checks,
+            SigningScheme::Ed25519 => &signature::ED25519,
         };
         let private = private.map(|pem| read_private(scheme, pem)).transpose()?;
         let public = match (public, &private) {
@@ -137,7 +137,7 @@ impl Keys {
         let keys = Self {
             method,
             private,
-            public: Public::Other(public),
+            public: JwtVerifyingKey::Other(public),
         };
         match keys.sign(b"") {
             Some(signature) if !keys.verify(b"", &signature) => Err(JwtError::Mismatch),
@@ -163,15 +163,15 @@ impl Keys {
     /// Returns whether the signature is valid for the message.
     pub(super) fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
         let verified = match (&self.public, &self.private) {
-            (Public::Other(key), _) => key.verify_sig(message, signature),
-            (Public::Same, Some(Private::Hmac(key))) => hmac::verify(key, message, signature),
-            (Public::Same, _) => Err(error::Unspecified),
+            (JwtVerifyingKey::Other(key), _) => key.verify_sig(message, signature),
+            (JwtVerifyingKey::Same, Some(JwtSigningKey::Hmac(key))) => hmac::verify(key, message, signature),
+            (JwtVerifyingKey::Same, _) => Err(error::Unspecified),
         };
         verified.is_ok()
     }
 }
 
-impl Private {
+impl JwtSigningKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, error::Unspecified> {
         Ok(match self {
             Self::Hmac(key) => hmac::sign(key, message).as_ref().to_vec(),
@@ -197,31 +197,31 @@ impl Private {
 }
 
 /// Returns the first private key in a file that suits the scheme, based on its contents rather than its PEM label.
-fn read_private(scheme: Scheme, file: &[u8]) -> Result<Private, JwtError> {
+fn read_private(scheme: SigningScheme, file: &[u8]) -> Result<JwtSigningKey, JwtError> {
     let parts = almadia_pem::read(file).unwrap_or_default();
     let mut keys = parts.iter().filter_map(|part| private_of(scheme, &part.bytes));
     keys.next().ok_or(JwtError::Key("priv-key"))
 }
 
-fn private_of(scheme: Scheme, key: &[u8]) -> Option<Private> {
+fn private_of(scheme: SigningScheme, key: &[u8]) -> Option<JwtSigningKey> {
     match scheme {
-        Scheme::Hmac(_) => None,
-        Scheme::Rsa(encoding, _) => {
+        SigningScheme::Hmac(_) => None,
+        SigningScheme::Rsa(encoding, _) => {
             let read = RsaKeyPair::from_pkcs8(key).or_else(|_| RsaKeyPair::from_der(key));
-            read.ok().map(|key| Private::Rsa(key, encoding))
+            read.ok().map(|key| JwtSigningKey::Rsa(key, encoding))
         }
-        Scheme::Ecdsa(algorithm, _) => {
+        SigningScheme::Ecdsa(algorithm, _) => {
             let read = EcdsaKeyPair::from_pkcs8(algorithm, key);
             let read = read.or_else(|_| EcdsaKeyPair::from_private_key_der(algorithm, key));
-            read.ok().map(Private::Ecdsa)
+            read.ok().map(JwtSigningKey::Ecdsa)
         }
-        Scheme::Ed25519 => Ed25519KeyPair::from_pkcs8(key).ok().map(Private::Ed25519),
+        SigningScheme::Ed25519 => Ed25519KeyPair::from_pkcs8(key).ok().map(JwtSigningKey::Ed25519),
     }
 }
 
 /// Returns the first verification key for the scheme, taken from a public key, a certificate or a private key.
 fn read_public(
-    scheme: Scheme,
+    scheme: SigningScheme,
     checks: &'static dyn VerificationAlgorithm,
     file: &[u8],
 ) -> Result<ParsedPublicKey, JwtError> {

@@ -51,12 +51,12 @@ impl Claims {
 
 /// Issues and verifies tokens.
 #[derive(Debug)]
-pub(crate) struct Tokens {
+pub(crate) struct TokenProvider {
     kind: TokenKind,
     seen: TokenCache,
 }
 
-impl Tokens {
+impl TokenProvider {
     pub(crate) fn new(kind: TokenKind) -> Self {
         Self {
             kind,

@@ -19,10 +19,10 @@ const EVENTS_MAX: usize = 512;
 
 /// State shared by all subscribers. It uses no resources while there are none.
 #[derive(Debug, Default)]
-pub(crate) struct Broadcaster(Mutex<State>);
+pub(crate) struct Broadcaster(Mutex<BroadcasterState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct BroadcasterState {
     /// The broadcast sender, or `None` if there are no subscribers.
     sender: Option<broadcast::WeakSender<Bytes>>,
     /// Past events, replayed to new subscribers.
@@ -37,7 +37,7 @@ pub(super) struct Subscriber {
 }
 
 impl Broadcaster {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, BroadcasterState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -55,7 +55,7 @@ impl Broadcaster {
             Some(sender) => sender.subscribe(),
             None => {
                 // The members remember the events of an earlier task, and this one reports them again.
-                *state = State::default();
+                *state = BroadcasterState::default();
                 let (sender, messages) = broadcast::channel(WAITING_MAX);
                 state.sender = Some(sender.downgrade());
                 begin(sender);
@@ -72,7 +72,7 @@ impl Broadcaster {
         let mut state = self.state();
         // Under the lock: a new subscriber is either counted here or begins another task.
         if sender.receiver_count() == 0 {
-            *state = State::default();
+            *state = BroadcasterState::default();
             return false;
         }
         state.events.extend(events);

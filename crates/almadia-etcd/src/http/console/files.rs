@@ -56,10 +56,10 @@ static LAID_IN: [(&str, &str, &[u8]); 28] = files! {
     "slow.js": SCRIPT,
 };
 
-static FILES: LazyLock<Vec<File>> = LazyLock::new(|| LAID_IN.iter().map(File::of).collect());
+static FILES: LazyLock<Vec<StaticFile>> = LazyLock::new(|| LAID_IN.iter().map(StaticFile::of).collect());
 
 /// An embedded static file.
-pub(in crate::http) struct File {
+pub(in crate::http) struct StaticFile {
     path: &'static str,
     kind: HeaderValue,
     tag: HeaderValue,
@@ -68,11 +68,11 @@ pub(in crate::http) struct File {
 }
 
 /// Looks up a file by path.
-pub(super) fn find(path: &str) -> Option<&'static File> {
+pub(super) fn find(path: &str) -> Option<&'static StaticFile> {
     FILES.iter().find(|file| file.path == path)
 }
 
-impl File {
+impl StaticFile {
     fn of(laid_in: &(&'static str, &'static str, &'static [u8])) -> Self {
         let &(path, kind, plain) = laid_in;
         let hash = digest(&SHA256, plain);

@@ -4,7 +4,7 @@
 
 use super::latency::{self, Latencies};
 use crate::backend::{Backend, EventKind, MemberObservation, Report, ReportedEvent};
-use crate::context::Shared;
+use crate::context::ServiceContext;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
@@ -35,7 +35,7 @@ pub(super) fn event(name: &str, data: &Value) -> Bytes {
 }
 
 /// Returns the initial message for a new subscriber, with this member's identity and the past events.
-pub(super) fn welcome<B: Backend>(shared: &Shared<B>, events: &VecDeque<Value>) -> Value {
+pub(super) fn welcome<B: Backend>(shared: &ServiceContext<B>, events: &VecDeque<Value>) -> Value {
     let identity = shared.backend.identity();
     json!({
         "cluster": hex(identity.cluster.get()),
@@ -49,7 +49,7 @@ pub(super) fn welcome<B: Backend>(shared: &Shared<B>, events: &VecDeque<Value>) 
 
 /// Builds a message with the state of the whole cluster.
 pub(super) fn look<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     seen: &[MemberObservation],
     events: &[Value],
     moment: FrameContext,
@@ -173,7 +173,7 @@ fn kind(number: i32) -> &'static str {
 }
 
 /// Returns this member's request counts and resource usage.
-pub(super) fn served<B: Backend>(shared: &Shared<B>, latencies: &Latencies) -> Value {
+pub(super) fn served<B: Backend>(shared: &ServiceContext<B>, latencies: &Latencies) -> Value {
     let handled = |paths: &[&str]| -> u64 { paths.iter().map(|path| shared.metrics.handled(path).0).sum() };
     let failed: u64 = READS
         .iter()

@@ -6,7 +6,7 @@
 use super::parameter;
 use crate::auth::base64;
 use crate::backend::Backend;
-use crate::context::{Caller, Shared};
+use crate::context::{Caller, ServiceContext};
 use crate::error::ApiError;
 use almadia_command::{Author, Cause, Revision};
 use almadia_member::access::Freshness;
@@ -48,7 +48,7 @@ impl HistoryQuery {
 
 /// Returns a page of the key's history.
 pub(super) async fn json<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: &Caller,
     query: &str,
 ) -> Result<String, Status> {

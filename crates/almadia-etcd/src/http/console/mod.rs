@@ -16,9 +16,9 @@ mod usage;
 
 use super::{access, errors, json_response, only_get};
 use crate::backend::Backend;
-use crate::context::{Caller, Shared};
+use crate::context::{Caller, ServiceContext};
 use almadia_member::access::Freshness;
-use files::File;
+use files::StaticFile;
 use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
@@ -29,8 +29,8 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// A console resource: a static file or a data endpoint.
-pub(super) enum Page {
-    File(&'static File),
+pub(super) enum ConsoleResource {
+    File(&'static StaticFile),
     Stream,
     Watchers,
     Slow,
@@ -40,7 +40,7 @@ pub(super) enum Page {
     Quotas,
 }
 
-impl Page {
+impl ConsoleResource {
     /// Returns the console resource for a path.
     pub(super) fn of(path: &str) -> Option<Self> {
         match path {
@@ -56,7 +56,11 @@ impl Page {
         }
     }
 
-    pub(super) async fn serve<B: Backend>(self, shared: &Arc<Shared<B>>, parts: &Parts) -> Response<Body> {
+    pub(super) async fn serve<B: Backend>(
+        self,
+        shared: &Arc<ServiceContext<B>>,
+        parts: &Parts,
+    ) -> Response<Body> {
         let members = origins::of_members(&shared.backend.client_urls());
         let origin = origins::allowed(&parts.headers, &members);
         let mut response = match parts.method {
@@ -77,7 +81,7 @@ impl Page {
 
     async fn show<B: Backend>(
         self,
-        shared: &Arc<Shared<B>>,
+        shared: &Arc<ServiceContext<B>>,
         parts: &Parts,
     ) -> Result<Response<Body>, Status> {
         let caller = Caller::of(&parts.headers, &parts.extensions);

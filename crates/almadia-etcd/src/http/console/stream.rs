@@ -7,7 +7,7 @@ use super::frame::{self, FrameContext};
 use super::latency::{Latencies, LatencyWindow};
 use crate::auth::now_ms;
 use crate::backend::Backend;
-use crate::context::{Caller, RootPermit, Shared};
+use crate::context::{Caller, RootPermit, ServiceContext};
 use crate::http::errors;
 use crate::transport::activity::in_flight;
 use crate::transport::activity::{InFlightRequests, StreamGuard};
@@ -40,7 +40,7 @@ const TAKES_WITHIN: Duration = Duration::from_secs(10);
 
 /// Returns the event stream for an authorized caller.
 pub(super) fn respond<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     parts: &Parts,
     root: &RootPermit,
     caller: Caller,
@@ -63,7 +63,7 @@ pub(super) fn respond<B: Backend>(
         }
     });
     let open = in_flight(&parts.extensions).map(InFlightRequests::open);
-    let mut response = Response::new(Body::new(Messages {
+    let mut response = Response::new(Body::new(EventStreamBody {
         messages,
         _open: open,
     }));
@@ -81,7 +81,7 @@ pub(super) fn respond<B: Backend>(
 }
 
 /// Sends the state of the members until the server stops or no subscriber is left.
-async fn run<B: Backend>(shared: Arc<Shared<B>>, root: RootPermit, sender: broadcast::Sender<Bytes>) {
+async fn run<B: Backend>(shared: Arc<ServiceContext<B>>, root: RootPermit, sender: broadcast::Sender<Bytes>) {
     let stop = shared.stop.begun();
     tokio::select! {
         () = broadcast_state(&shared, &root, sender) => {}
@@ -90,7 +90,7 @@ async fn run<B: Backend>(shared: Arc<Shared<B>>, root: RootPermit, sender: broad
 }
 
 async fn broadcast_state<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     root: &RootPermit,
     sender: broadcast::Sender<Bytes>,
 ) {
@@ -116,7 +116,7 @@ async fn broadcast_state<B: Backend>(
 }
 
 /// Measures the latency of confirming a linearizable read. Returns `None` on timeout.
-async fn confirm_a_read<B: Backend>(shared: &Shared<B>) -> Option<Duration> {
+async fn confirm_a_read<B: Backend>(shared: &ServiceContext<B>) -> Option<Duration> {
     let began = Instant::now();
     let confirmed = tokio::time::timeout(CONFIRMED_WITHIN, shared.read_barrier()).await;
     matches!(confirmed, Ok(Ok(()))).then(|| began.elapsed())
@@ -165,13 +165,13 @@ async fn give(ready: &mpsc::Sender<Bytes>, message: Bytes) -> bool {
 }
 
 /// The body of the stream.
-struct Messages {
+struct EventStreamBody {
     messages: mpsc::Receiver<Bytes>,
     /// Keeps the connection from counting as idle.
     _open: Option<StreamGuard>,
 }
 
-impl HttpBody for Messages {
+impl HttpBody for EventStreamBody {
     type Data = Bytes;
     type Error = Infallible;
 

@@ -5,7 +5,7 @@
 use super::parameter;
 use crate::auth::base64;
 use crate::backend::Backend;
-use crate::context::{Caller, Shared};
+use crate::context::{Caller, ServiceContext};
 use crate::proto::almadia_v1 as pb;
 use crate::services::{quotas, usage};
 use almadia_proto::message;
@@ -23,7 +23,7 @@ const QUOTAS_MAX: usize = 100;
 
 /// Returns the sizes of the prefixes one level below the parameter `prefix`.
 pub(super) async fn sizes<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     query: &str,
 ) -> Result<String, Status> {
@@ -44,7 +44,10 @@ pub(super) async fn sizes<B: Backend>(
 }
 
 /// Returns the busiest prefixes, keys and clients of this member.
-pub(super) async fn activity<B: Backend>(shared: &Shared<B>, caller: Caller) -> Result<String, Status> {
+pub(super) async fn activity<B: Backend>(
+    shared: &ServiceContext<B>,
+    caller: Caller,
+) -> Result<String, Status> {
     let request = message!(pb::TopRequest {
         limit: ACTIVITIES_MAX
     });
@@ -61,7 +64,7 @@ pub(super) async fn activity<B: Backend>(shared: &Shared<B>, caller: Caller) -> 
 }
 
 /// Returns the quotas with the highest utilization, and the total number of quotas.
-pub(super) async fn quotas<B: Backend>(shared: &Shared<B>, caller: Caller) -> Result<String, Status> {
+pub(super) async fn quotas<B: Backend>(shared: &ServiceContext<B>, caller: Caller) -> Result<String, Status> {
     let listed = quotas::list(shared, caller, pb::QuotaListRequest::default()).await?;
     let mut all = listed.answer.0.quotas;
     all.sort_by_cached_key(|status| std::cmp::Reverse(used_permille(status)));

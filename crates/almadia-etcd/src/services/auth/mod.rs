@@ -6,7 +6,7 @@ mod users;
 
 use crate::auth::draw_secret;
 use crate::backend::Backend;
-use crate::context::{Call, Caller, MethodResponse, Shared};
+use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::ProstResponse;
@@ -18,7 +18,7 @@ use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -34,7 +34,11 @@ pub(crate) async fn serve<B: Backend>(
     Some(response)
 }
 
-async fn serve_users<B: Backend>(shared: &Shared<B>, method: &str, call: Call) -> Option<Response<Body>> {
+async fn serve_users<B: Backend>(
+    shared: &ServiceContext<B>,
+    method: &str,
+    call: Call,
+) -> Option<Response<Body>> {
     let response = match method {
         "UserAdd" => call.unary(shared, users::add).await,
         "UserGet" => call.unary(shared, users::get).await,
@@ -48,7 +52,11 @@ async fn serve_users<B: Backend>(shared: &Shared<B>, method: &str, call: Call) -
     Some(response)
 }
 
-async fn serve_roles<B: Backend>(shared: &Shared<B>, method: &str, call: Call) -> Option<Response<Body>> {
+async fn serve_roles<B: Backend>(
+    shared: &ServiceContext<B>,
+    method: &str,
+    call: Call,
+) -> Option<Response<Body>> {
     let response = match method {
         "RoleAdd" => call.unary(shared, roles::add).await,
         "RoleGet" => call.unary(shared, roles::get).await,
@@ -62,7 +70,7 @@ async fn serve_roles<B: Backend>(shared: &Shared<B>, method: &str, call: Call) -
 }
 
 async fn enable<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::AuthEnableRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthEnableResponse>>, Status> {
@@ -72,7 +80,7 @@ async fn enable<B: Backend>(
 }
 
 async fn disable<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::AuthDisableRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthDisableResponse>>, Status> {
@@ -82,7 +90,7 @@ async fn disable<B: Backend>(
 }
 
 async fn status<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::AuthStatusRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthStatusResponse>>, Status> {
@@ -91,7 +99,7 @@ async fn status<B: Backend>(
     )))
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// Applies a change to users or roles on behalf of a caller.
     async fn change<A>(
         &self,
@@ -110,7 +118,7 @@ impl<B: Backend> Shared<B> {
 }
 
 async fn authenticate<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthenticateRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthenticateResponse>>, Status> {

@@ -1,7 +1,7 @@
 //! Adds, lists and deletes roles and their permissions.
 
 use crate::backend::Backend;
-use crate::context::{Caller, MethodResponse, Shared};
+use crate::context::{Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::authpb;
 use crate::proto::etcdserverpb as pb;
@@ -18,7 +18,7 @@ const ROOT: &str = "root";
 
 /// Creates a role without permissions.
 pub(super) async fn add<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthRoleAddRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthRoleAddResponse>>, Status> {
@@ -30,7 +30,7 @@ pub(super) async fn add<B: Backend>(
 
 /// Returns the permissions of a role. Users may see the roles they have.
 pub(super) async fn get<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthRoleGetRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthRoleGetResponse>>, Status> {
@@ -70,7 +70,7 @@ fn permission(permission: &Permission) -> authpb::Permission {
 
 /// Returns the names of all roles.
 pub(super) async fn list<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::AuthRoleListRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthRoleListResponse>>, Status> {
@@ -87,7 +87,7 @@ pub(super) async fn list<B: Backend>(
 
 /// Deletes a role and revokes it from all users.
 pub(super) async fn delete<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthRoleDeleteRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthRoleDeleteResponse>>, Status> {
@@ -99,7 +99,7 @@ pub(super) async fn delete<B: Backend>(
 
 /// Grants a permission to a role.
 pub(super) async fn grant_permission<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthRoleGrantPermissionRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthRoleGrantPermissionResponse>>, Status> {
@@ -119,7 +119,7 @@ pub(super) async fn grant_permission<B: Backend>(
 
 /// Revokes a permission, whose range must match the grant exactly.
 pub(super) async fn revoke_permission<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthRoleRevokePermissionRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthRoleRevokePermissionResponse>>, Status> {

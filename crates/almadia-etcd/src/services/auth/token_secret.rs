@@ -2,7 +2,7 @@
 
 use crate::auth::{SECRET_USER, draw_secret};
 use crate::backend::Backend;
-use crate::context::{Caller, MethodResponse, Shared};
+use crate::context::{Caller, MethodResponse, ServiceContext};
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::ProstResponse;
 use almadia_command::{AuthChangeKind, UserAdd, UserChangePassword, UserName};
@@ -12,7 +12,7 @@ use tonic::Status;
 
 /// Stores new random bytes as the password hash of [`SECRET_USER`], which invalidates all simple tokens.
 pub(super) async fn replace<B: Backend, A>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: &Caller,
     answer: impl FnOnce(Option<pb::ResponseHeader>) -> A,
 ) -> Result<MethodResponse<ProstResponse<A>>, Status> {
@@ -41,7 +41,10 @@ pub(super) async fn replace<B: Backend, A>(
 }
 
 /// Guards the deletion of [`SECRET_USER`], which would restore the original secret. Enabling auth generates a new one.
-pub(super) async fn check_deletion<B: Backend>(shared: &Shared<B>, caller: &Caller) -> Result<(), Status> {
+pub(super) async fn check_deletion<B: Backend>(
+    shared: &ServiceContext<B>,
+    caller: &Caller,
+) -> Result<(), Status> {
     let view = shared
         .authorize(caller, Freshness::Linearizable, RequiredPermission::Root)
         .await?;

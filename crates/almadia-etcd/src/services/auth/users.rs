@@ -3,7 +3,7 @@
 use super::token_secret;
 use crate::auth::{SECRET_USER, base64};
 use crate::backend::Backend;
-use crate::context::{Caller, MethodResponse, Shared};
+use crate::context::{Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::ProstResponse;
@@ -16,7 +16,7 @@ use tonic::Status;
 
 /// Adds a user. A password takes precedence over a hash. With neither, the password is empty, as in etcd.
 pub(super) async fn add<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserAddRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthUserAddResponse>>, Status> {
@@ -52,7 +52,7 @@ pub(super) async fn add<B: Backend>(
 /// Sets a password, which invalidates the user's tokens. An empty password locks the account, as in etcd: the command
 /// carries an empty hash, which no password matches on a member of any release.
 pub(super) async fn change_password<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthUserChangePasswordResponse>>, Status> {
@@ -75,7 +75,7 @@ pub(super) async fn change_password<B: Backend>(
     Ok(shared.change(&caller, kind, len, answer).await?)
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// Hashes a new password. Checks the permission first, so that unauthorized callers cannot consume CPU time.
     async fn hash(&self, caller: &Caller, password: String, hashed: &str) -> Result<Bytes, ApiError> {
         self.root_permit(caller, Freshness::Local).await?;
@@ -91,7 +91,7 @@ impl<B: Backend> Shared<B> {
 
 /// Returns the roles of a user. Users may see their own.
 pub(super) async fn get<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserGetRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthUserGetResponse>>, Status> {
@@ -116,7 +116,7 @@ pub(super) async fn get<B: Backend>(
 
 /// Returns the names of all users.
 pub(super) async fn list<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::AuthUserListRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthUserListResponse>>, Status> {
@@ -133,7 +133,7 @@ pub(super) async fn list<B: Backend>(
 
 /// Deletes a user, which invalidates the user's tokens.
 pub(super) async fn delete<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserDeleteRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthUserDeleteResponse>>, Status> {
@@ -148,7 +148,7 @@ pub(super) async fn delete<B: Backend>(
 
 /// Grants a role to a user.
 pub(super) async fn grant_role<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserGrantRoleRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthUserGrantRoleResponse>>, Status> {
@@ -163,7 +163,7 @@ pub(super) async fn grant_role<B: Backend>(
 
 /// Revokes a role from a user.
 pub(super) async fn revoke_role<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserRevokeRoleRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AuthUserRevokeRoleResponse>>, Status> {

@@ -5,7 +5,7 @@
 mod urls;
 
 use crate::backend::{Backend, ClusterMember};
-use crate::context::{Call, Caller, MethodResponse, RootPermit, Shared};
+use crate::context::{Call, Caller, MethodResponse, RootPermit, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
@@ -22,7 +22,7 @@ use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -44,7 +44,7 @@ const RECOVERY_MAX: Duration = Duration::from_secs(3);
 
 /// Lists the members in ID order. The read is linearizable only on request, and the header has no revision.
 pub(crate) async fn member_list<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MemberListRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MemberListResponse>>, Status> {
@@ -68,7 +68,7 @@ pub(crate) async fn member_list<B: Backend>(
 
 /// Adds a member; its name stays empty until it has started.
 async fn member_add<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MemberAddRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MemberAddResponse>>, Status> {
@@ -88,7 +88,7 @@ async fn member_add<B: Backend>(
 
 /// Removes a member permanently.
 async fn member_remove<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MemberRemoveRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MemberRemoveResponse>>, Status> {
@@ -104,7 +104,7 @@ async fn member_remove<B: Backend>(
 
 /// Sets the URLs at which peers reach a member.
 async fn member_update<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MemberUpdateRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MemberUpdateResponse>>, Status> {
@@ -123,7 +123,7 @@ async fn member_update<B: Backend>(
 
 /// Promotes a learner to a voter.
 async fn member_promote<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MemberPromoteRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MemberPromoteResponse>>, Status> {
@@ -137,7 +137,7 @@ async fn member_promote<B: Backend>(
     Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
-impl<B: Backend> Shared<B> {
+impl<B: Backend> ServiceContext<B> {
     /// Authorizes a membership change with a linearizable read, because the leader rechecks the user but not the token.
     async fn membership_permit(&self, caller: &Caller) -> Result<RootPermit, ApiError> {
         self.root_permit(caller, Freshness::Linearizable).await

@@ -9,7 +9,7 @@ mod selection;
 mod session;
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, MethodResponse, Shared};
+use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::ProstResponse;
@@ -17,7 +17,7 @@ use almadia_command::Revision;
 use almadia_member::access::Freshness;
 use almadia_proto::message;
 use almadia_store::RequiredPermission;
-use session::Session;
+use session::HistorySession;
 use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
@@ -25,7 +25,7 @@ use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -36,16 +36,16 @@ pub(crate) async fn serve<B: Backend>(
     })
 }
 
-async fn changes<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Result<Response<Body>, Status> {
+async fn changes<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Result<Response<Body>, Status> {
     let (caller, wants_leader) = (call.caller(), call.wants_leader());
     let request = call.message(shared).await?;
-    let session = Session::begin(shared.clone(), caller.clone(), request, wants_leader).await?;
+    let session = HistorySession::begin(shared.clone(), caller.clone(), request, wants_leader).await?;
     Ok(shared.paced(&caller, body::respond(session, shared.config.limits.body_timeout)))
 }
 
 /// Resolves a time to a revision. Any user may call this, because response headers expose the revision too.
 async fn revision_at<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::RevisionAtRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::RevisionAtResponse>>, Status> {

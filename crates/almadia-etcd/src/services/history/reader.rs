@@ -3,7 +3,7 @@
 //! Reading changes no state and keeps no view, so a response can be discarded and built again later.
 
 use super::encode::{self, EncodedResponse, RevisionPart};
-use super::selection::{ReadAccess, Selection};
+use super::selection::{KeySelection, ReadAccess};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
 use almadia_command::{Actor, ClusterId, Revision};
@@ -22,7 +22,7 @@ const EVENTS_BYTES_MAX: usize = 16 * 1024;
 /// The parameters and the caller of a stream.
 pub(super) struct ChangeReader {
     request: pb::ChangesRequest,
-    selection: Selection,
+    selection: KeySelection,
     actor: Option<Actor>,
     cluster: ClusterId,
     /// The last revision of the stream.
@@ -54,7 +54,7 @@ struct SplitRevision {
 }
 
 /// A response, and the state of the stream after it.
-pub(super) struct Batch {
+pub(super) struct HistoryBatch {
     pub(super) response: EncodedResponse,
     pub(super) cursor: Cursor,
     pub(super) is_empty: bool,
@@ -84,7 +84,7 @@ impl ChangeReader {
         };
         let next_sequence = view.journal().last_sequence() + 1;
         let reader = Self {
-            selection: Selection::of(&request),
+            selection: KeySelection::of(&request),
             actor,
             cluster,
             end: Revision(requested_end.map_or(limit, |end| end.min(limit))),
@@ -134,7 +134,7 @@ impl ChangeReader {
     }
 
     /// Builds the response that follows `cursor`. `view` is the member's current view. May block on disk I/O.
-    pub(super) fn read(&self, view: &View, cursor: &Cursor) -> Result<Batch, Status> {
+    pub(super) fn read(&self, view: &View, cursor: &Cursor) -> Result<HistoryBatch, Status> {
         let access = self.access(view)?;
         let (mut events, last) = self.next_events(view, cursor)?;
         let page = self.next_changes(view, cursor, last, &access)?;
@@ -160,7 +160,7 @@ impl ChangeReader {
             split: split_after(&parts, page.next, cursor.split.as_ref()),
         };
         let other_fields = self.other_fields(view, &next, &events);
-        Ok(Batch {
+        Ok(HistoryBatch {
             response: EncodedResponse::new(&parts, !self.request.values, &other_fields),
             cursor: next,
             is_empty: parts.is_empty() && events.is_empty(),

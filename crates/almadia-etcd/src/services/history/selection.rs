@@ -8,15 +8,15 @@ use almadia_store::{AuthRefusal, RequiredPermission, View};
 
 /// The keys that a request asks for.
 #[derive(Debug)]
-pub(super) struct Selection {
-    range: Interval,
+pub(super) struct KeySelection {
+    range: KeyInterval,
     /// Excluded prefixes, sorted. None is a prefix of another.
     excluded: Vec<Vec<u8>>,
 }
 
 /// A half-open range of keys.
 #[derive(Debug)]
-struct Interval {
+struct KeyInterval {
     start: Vec<u8>,
     /// The exclusive end, or `None` if unbounded.
     end: Option<Vec<u8>>,
@@ -29,14 +29,14 @@ pub(super) struct ReadAccess<'a> {
     is_root: bool,
 }
 
-impl Selection {
+impl KeySelection {
     pub(super) fn of(request: &ChangesRequest) -> Self {
         let mut excluded: Vec<_> = request.exclude_prefixes.iter().map(|key| key.to_vec()).collect();
         excluded.sort_unstable();
         excluded.dedup_by(|later, earlier| later.starts_with(earlier));
         let range = match (&request.key[..], &request.range_end[..]) {
-            ([], []) => Interval::new(&[], &[0]),
-            (key, range_end) => Interval::new(key, range_end),
+            ([], []) => KeyInterval::new(&[], &[0]),
+            (key, range_end) => KeyInterval::new(key, range_end),
         };
         Self { range, excluded }
     }
@@ -48,7 +48,7 @@ impl Selection {
     }
 }
 
-impl Interval {
+impl KeyInterval {
     /// Creates an interval from an etcd-style `key` and `range_end`.
     fn new(key: &[u8], range_end: &[u8]) -> Self {
         let end = match range_end {
@@ -80,7 +80,7 @@ impl<'a> ReadAccess<'a> {
     pub(super) fn check(
         view: &'a View,
         mut actor: Option<Actor>,
-        selection: &Selection,
+        selection: &KeySelection,
         needs_root: bool,
     ) -> Result<Self, ApiError> {
         if let Some(actor) = &mut actor {
@@ -106,7 +106,7 @@ impl<'a> ReadAccess<'a> {
     }
 
     /// Returns whether any part of `range` is readable. Uses only the permissions, so it reveals nothing about keys.
-    fn may_read_some(&self, range: &Interval) -> bool {
+    fn may_read_some(&self, range: &KeyInterval) -> bool {
         let auth = self.view.auth();
         let user = self.actor.as_ref().and_then(|actor| auth.user(&actor.user));
         let roles = user.into_iter().flat_map(|user| user.roles());
@@ -114,7 +114,7 @@ impl<'a> ReadAccess<'a> {
             .filter_map(|name| auth.role(name))
             .flat_map(|role| role.permissions())
             .filter(|granted| matches!(Type::try_from(granted.kind), Ok(Type::Read | Type::Readwrite)))
-            .any(|granted| Interval::new(&granted.key, &granted.range_end).overlaps(range))
+            .any(|granted| KeyInterval::new(&granted.key, &granted.range_end).overlaps(range))
     }
 }
 
@@ -125,7 +125,7 @@ mod tests {
 
     #[track_caller]
     fn check(key: &'static str, range_end: &'static str, excluded: &[&'static str], expected: &[&str]) {
-        let selection = Selection::of(&message!(ChangesRequest {
+        let selection = KeySelection::of(&message!(ChangesRequest {
             key: key.into(),
             range_end: range_end.into(),
             exclude_prefixes: excluded.iter().map(|&prefix| prefix.into()).collect(),

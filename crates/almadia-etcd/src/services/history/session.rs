@@ -1,9 +1,9 @@
 //! Runs one History stream: decides when to read, reserves memory, and ends the stream.
 
 use super::encode::EncodedResponse;
-use super::reader::{Batch, ChangeReader, Cursor};
+use super::reader::{ChangeReader, Cursor, HistoryBatch};
 use crate::backend::Backend;
-use crate::context::{Caller, Shared};
+use crate::context::{Caller, ServiceContext};
 use crate::error::ApiError;
 use crate::limits::Slot;
 use crate::proto::almadia_v1 as pb;
@@ -36,7 +36,7 @@ const RETENTION_INTERVAL: Duration = Duration::from_secs(1);
 type ReservedResponse = (EncodedResponse, Option<ResponsePermit>);
 
 /// The state of one `Changes` call.
-pub(super) struct Session<B> {
+pub(super) struct HistorySession<B> {
     stream: ChangeStream<B>,
     /// Completes when the member can no longer serve the stream.
     cut: Pin<Box<dyn Future<Output = ApiError> + Send>>,
@@ -44,7 +44,7 @@ pub(super) struct Session<B> {
 }
 
 struct ChangeStream<B> {
-    shared: Arc<Shared<B>>,
+    shared: Arc<ServiceContext<B>>,
     caller: Caller,
     permit: Permit,
     client: ClientId,
@@ -59,10 +59,10 @@ struct ChangeStream<B> {
     log_time: (u64, Instant),
 }
 
-impl<B: Backend> Session<B> {
+impl<B: Backend> HistorySession<B> {
     /// Waits for a read barrier, and checks the request.
     pub(super) async fn begin(
-        shared: Arc<Shared<B>>,
+        shared: Arc<ServiceContext<B>>,
         caller: Caller,
         request: pb::ChangesRequest,
         wants_leader: bool,
@@ -141,7 +141,7 @@ impl<B: Backend> ChangeStream<B> {
 
     /// The size of a response is known only once it is built. If its memory is not available at once, the response is
     /// discarded and built again later, so that a waiting stream holds nothing.
-    async fn read_within_budget(&mut self) -> Result<(Batch, Option<ResponsePermit>), Status> {
+    async fn read_within_budget(&mut self) -> Result<(HistoryBatch, Option<ResponsePermit>), Status> {
         let mut granted = None;
         loop {
             let batch = self.read()?;
@@ -166,7 +166,7 @@ impl<B: Backend> ChangeStream<B> {
         self.shared.budget.acquire(self.client, 1, bytes).await
     }
 
-    fn read(&mut self) -> Result<Batch, Status> {
+    fn read(&mut self) -> Result<HistoryBatch, Status> {
         let view = self
             .shared
             .reauthorize(&self.caller, &self.permit, RequiredPermission::User)?;

@@ -7,14 +7,14 @@
 pub(crate) mod queue;
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, MethodResponse, Shared, WriteError};
+use crate::context::{Call, Caller, MethodResponse, ServiceContext, WriteError};
 use crate::error::ApiError;
 use crate::proto::v3lockpb as pb;
 use crate::slow::request_trace;
 use crate::transport::wire::ProstResponse;
 use almadia_command::{DeleteRange, Kind};
 use prost::Message;
-use queue::{Queue, uncoded};
+use queue::{LockQueue, uncoded};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -23,7 +23,7 @@ use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -37,12 +37,12 @@ pub(crate) async fn serve<B: Backend>(
 
 /// Waits until the caller's lease holds the lock. If the caller cancels first, its key is deleted.
 async fn lock<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::LockRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::LockResponse>>, Status> {
     request_trace::waits();
-    let queue = Queue::new(shared, caller, &request.name);
+    let queue = LockQueue::new(shared, caller, &request.name);
     let (give, take) = oneshot::channel();
     // In a task of its own, which outlives the caller, because it must delete the key that it has put.
     tokio::spawn(acquire(queue, request.lease, give));
@@ -54,7 +54,7 @@ async fn lock<B: Backend>(
 }
 
 async fn acquire<B: Backend>(
-    queue: Queue<B>,
+    queue: LockQueue<B>,
     lease: i64,
     mut give: oneshot::Sender<Result<pb::LockResponse, WriteError>>,
 ) {
@@ -86,7 +86,7 @@ async fn acquire<B: Backend>(
 
 /// Releases a lock. Succeeds even if the key does not exist.
 async fn unlock<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::UnlockRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::UnlockResponse>>, Status> {

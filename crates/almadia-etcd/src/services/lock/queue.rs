@@ -4,7 +4,7 @@
 
 use crate::backend::Backend;
 use crate::context::WriteResult;
-use crate::context::{Caller, GuardedWatches, Shared, WriteError};
+use crate::context::{Caller, GuardedWatches, ServiceContext, WriteError};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use almadia_command::{
@@ -34,8 +34,8 @@ const SESSION_RENEWED: Duration = Duration::from_secs(20);
 const PARTS_BYTES: usize = 64;
 
 /// A caller's handle to the wait queue of one lock or election.
-pub(crate) struct Queue<B> {
-    shared: Arc<Shared<B>>,
+pub(crate) struct LockQueue<B> {
+    shared: Arc<ServiceContext<B>>,
     caller: Caller,
     /// The lock or election name with a trailing slash.
     prefix: Bytes,
@@ -78,8 +78,8 @@ pub(crate) fn step(kind: OperationKind) -> Operation {
     Operation { kind: Some(kind) }
 }
 
-impl<B: Backend> Queue<B> {
-    pub(crate) fn new(shared: &Arc<Shared<B>>, caller: Caller, name: &[u8]) -> Self {
+impl<B: Backend> LockQueue<B> {
+    pub(crate) fn new(shared: &Arc<ServiceContext<B>>, caller: Caller, name: &[u8]) -> Self {
         let mut prefix = BytesMut::with_capacity(name.len() + 1);
         prefix.extend_from_slice(name);
         prefix.extend_from_slice(b"/");
@@ -281,7 +281,7 @@ impl<B: Backend> Queue<B> {
         Ok(self.view(Freshness::Local).await?.into_permit())
     }
 
-    pub(crate) fn shared(&self) -> &Arc<Shared<B>> {
+    pub(crate) fn shared(&self) -> &Arc<ServiceContext<B>> {
         &self.shared
     }
 

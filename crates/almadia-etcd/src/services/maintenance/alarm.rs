@@ -1,7 +1,7 @@
 //! Lists, raises and clears alarms.
 
 use crate::backend::{self, Backend, active_alarms, own_alarms};
-use crate::context::{Caller, MethodResponse, Shared};
+use crate::context::{Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::ProstResponse;
@@ -14,7 +14,7 @@ use tonic::Status;
 
 /// Lists, raises or clears alarms. An unknown action gets an empty response, as in etcd.
 pub(crate) async fn alarm<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AlarmRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::AlarmResponse>>, Status> {
@@ -68,7 +68,7 @@ fn own_cleared(status: &backend::Status, change: &AlarmChange) -> Option<Alarm> 
 }
 
 async fn list<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: &Caller,
     request: &pb::AlarmRequest,
 ) -> Result<ProstResponse<pb::AlarmResponse>, ApiError> {
@@ -84,7 +84,7 @@ async fn list<B: Backend>(
 }
 
 fn answer<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     alarms: impl Iterator<Item = Alarm>,
 ) -> ProstResponse<pb::AlarmResponse> {
     ProstResponse(pb::AlarmResponse {

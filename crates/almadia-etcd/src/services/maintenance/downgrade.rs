@@ -5,7 +5,7 @@
 
 use crate::backend::Backend;
 use crate::config::Config;
-use crate::context::{Caller, MethodResponse, Shared};
+use crate::context::{Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::ProstResponse;
@@ -18,7 +18,7 @@ use tonic::Status;
 
 /// Validates, enables or cancels a downgrade. Cancelling succeeds even if none is enabled, as in etcd.
 pub(crate) async fn downgrade<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::DowngradeRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::DowngradeResponse>>, Status> {
@@ -54,7 +54,7 @@ pub(crate) async fn downgrade<B: Backend>(
 
 /// Builds the response, which has the major and minor cluster version from before the request.
 fn answer<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     view: &View,
     header: pb::ResponseHeader,
 ) -> ProstResponse<pb::DowngradeResponse> {

@@ -10,7 +10,7 @@ mod status;
 pub(crate) use downgrade::cluster_version;
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, MethodResponse, Shared};
+use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
@@ -26,7 +26,7 @@ use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -49,7 +49,7 @@ pub(crate) async fn serve<B: Backend>(
 
 /// Transfers leadership if this member is the leader, and waits for the transfer to complete.
 async fn move_leader<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MoveLeaderRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MoveLeaderResponse>>, Status> {
@@ -64,7 +64,7 @@ async fn move_leader<B: Backend>(
 
 /// Waits until the space of all compacted revisions is reclaimed. The member keeps serving requests.
 async fn defragment<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::DefragmentRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::DefragmentResponse>>, Status> {
@@ -83,7 +83,7 @@ async fn defragment<B: Backend>(
 
 /// Hashes this member's history up to a revision. 0 selects the current revision, and a negative one hashes nothing.
 async fn hash_kv<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::HashKvRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::HashKvResponse>>, Status> {
@@ -120,7 +120,7 @@ fn compacted_at(view: &View, asked: i64) -> Revision {
 
 /// Hashes this member's entire store.
 async fn hash<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::HashRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::HashResponse>>, Status> {

@@ -1,7 +1,7 @@
 //! Streams the whole store in etcd's format or Almadia's, followed by its SHA-256.
 
 use crate::backend::{Backend, Backup};
-use crate::context::{Call, Caller, RootPermit, Shared};
+use crate::context::{Call, Caller, RootPermit, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::{SNAPSHOT_WARNING, etcdserverpb as pb};
 use crate::transport::stream;
@@ -50,13 +50,13 @@ type ChunkSender = mpsc::Sender<Result<ProstResponse<pb::SnapshotResponse>, Stat
 /// A chunk of a file and the number of bytes remaining after it.
 type Chunk = Result<(Bytes, u64), String>;
 
-enum Source {
+enum SnapshotSource {
     Backup { backup: Backup, offset: u64 },
     Export(mpsc::Receiver<Chunk>),
 }
 
 /// Opens a snapshot and streams it.
-pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Response<Body> {
+pub(crate) async fn serve<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
     let is_for_job = call.is_from_backup_job();
     let caller = call.caller();
     let (root, source, unconfirmed) = match open(shared, call).await {
@@ -91,9 +91,9 @@ pub(crate) async fn serve<B: Backend>(shared: &Arc<Shared<B>>, call: Call) -> Re
 }
 
 async fn open<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     call: Call,
-) -> Result<(RootPermit, Source, Option<UnconfirmedSnapshot>), Status> {
+) -> Result<(RootPermit, SnapshotSource, Option<UnconfirmedSnapshot>), Status> {
     let (caller, is_own_client) = (call.caller(), call.is_from_almadia());
     let _: pb::SnapshotRequest = call.message(shared).await?;
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
@@ -105,15 +105,15 @@ async fn open<B: Backend>(
 }
 
 async fn open_source<B: Backend>(
-    shared: &Shared<B>,
+    shared: &ServiceContext<B>,
     caller: &Caller,
     root: &RootPermit,
     is_own_client: bool,
-) -> Result<Source, Status> {
+) -> Result<SnapshotSource, Status> {
     let cannot =
         |reason: String| Status::unavailable(format!("etcdserver: failed to create snapshot: {reason}"));
     if is_own_client {
-        return Ok(Source::Backup {
+        return Ok(SnapshotSource::Backup {
             backup: shared.backend.backup(root).await.map_err(cannot)?,
             offset: 0,
         });
@@ -135,7 +135,7 @@ async fn open_source<B: Backend>(
             drop(permit);
         });
     thread.map_err(|error| cannot(error.to_string()))?;
-    Ok(Source::Export(receive))
+    Ok(SnapshotSource::Export(receive))
 }
 
 fn export(view: &View, chunks: &mpsc::Sender<Chunk>, scheduler: &BackgroundScheduler) -> io::Result<()> {
@@ -156,7 +156,7 @@ fn export(view: &View, chunks: &mpsc::Sender<Chunk>, scheduler: &BackgroundSched
         Ok(())
     };
     let (mut sent_at, mut slice_bytes) = (Instant::now(), 0);
-    let mut discard = WriteWith(|bytes: &[u8]| {
+    let mut discard = CallbackWriter(|bytes: &[u8]| {
         slice_bytes += bytes.len();
         if sent_at.elapsed() >= HEARTBEAT {
             sent_at = Instant::now();
@@ -170,7 +170,7 @@ fn export(view: &View, chunks: &mpsc::Sender<Chunk>, scheduler: &BackgroundSched
     });
     let export = Export::measure(view, &mut discard)?;
     let mut remaining = export.bytes();
-    let out = WriteWith(|bytes: &[u8]| {
+    let out = CallbackWriter(|bytes: &[u8]| {
         end_slice(Some((bytes, remaining - bytes.len() as u64)))?;
         remaining -= bytes.len() as u64;
         Ok(())
@@ -181,13 +181,13 @@ fn export(view: &View, chunks: &mpsc::Sender<Chunk>, scheduler: &BackgroundSched
 }
 
 async fn send(
-    mut source: Source,
+    mut source: SnapshotSource,
     version: &str,
     pieces: &ChunkSender,
     check_access: impl Fn() -> Result<(), ApiError>,
 ) -> Result<(), Status> {
-    let is_export = matches!(source, Source::Export(_));
-    let mut sender = PieceSender {
+    let is_export = matches!(source, SnapshotSource::Export(_));
+    let mut sender = PacedChunkSender {
         pieces,
         version,
         export_allowance: is_export.then_some(EXPORT_STALL_MAX),
@@ -212,14 +212,14 @@ async fn send(
 }
 
 /// Sends chunks, and aborts if the client is too slow.
-struct PieceSender<'a> {
+struct PacedChunkSender<'a> {
     pieces: &'a ChunkSender,
     version: &'a str,
     /// The time that an export may still wait for its client; `None` for a backup.
     export_allowance: Option<Duration>,
 }
 
-impl PieceSender<'_> {
+impl PacedChunkSender<'_> {
     async fn send(&mut self, blob: Bytes, remaining_bytes: u64) -> Result<(), Status> {
         let earned = Duration::from_secs(blob.len() as u64) / EXPORT_BYTES_PER_SECOND_MIN;
         let response = pb::SnapshotResponse {
@@ -243,7 +243,7 @@ impl PieceSender<'_> {
     }
 }
 
-impl Source {
+impl SnapshotSource {
     async fn next(&mut self) -> Chunk {
         let chunk = match self {
             Self::Export(chunks) => chunks.recv().await.transpose()?,
@@ -257,9 +257,9 @@ impl Source {
     }
 }
 
-struct WriteWith<F>(F);
+struct CallbackWriter<F>(F);
 
-impl<F: FnMut(&[u8]) -> io::Result<()>> Write for WriteWith<F> {
+impl<F: FnMut(&[u8]) -> io::Result<()>> Write for CallbackWriter<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         (self.0)(bytes).map(|()| bytes.len())
     }
@@ -281,7 +281,7 @@ mod tests {
                 tokio::time::sleep(interval).await;
             }
         });
-        let mut sender = PieceSender {
+        let mut sender = PacedChunkSender {
             pieces: &tx,
             version: "",
             export_allowance: is_export.then_some(EXPORT_STALL_MAX),

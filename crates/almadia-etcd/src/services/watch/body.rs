@@ -3,8 +3,8 @@
 //! Small responses are batched into one frame, and large ones are split across frames. Between frames, a stream holds
 //! no memory that the store cannot reclaim.
 
-use super::large_reply::{LargeReply, Progress};
-use super::session::{Outgoing, Session};
+use super::large_reply::{LargeReply, WriteProgress};
+use super::session::{OutgoingReply, WatchSession};
 use crate::backend::Backend;
 use crate::transport::backlog::Backlog;
 use bytes::Bytes;
@@ -19,7 +19,7 @@ const GATHERED_BYTES: usize = 8 * 1024;
 
 /// The body of the response to a Watch call.
 pub(super) struct WatchBody<B> {
-    session: Session<B>,
+    session: WatchSession<B>,
     backlog: Backlog,
     /// The large response that is being written.
     large: Option<Box<LargeReply>>,
@@ -29,7 +29,7 @@ pub(super) struct WatchBody<B> {
 }
 
 impl<B: Backend> WatchBody<B> {
-    pub(super) fn new(session: Session<B>, backlog: Backlog) -> Self {
+    pub(super) fn new(session: WatchSession<B>, backlog: Backlog) -> Self {
         Self {
             session,
             backlog,
@@ -50,7 +50,7 @@ impl<B: Backend> WatchBody<B> {
             if let Some(large) = &mut self.large {
                 let note_events = |id, count, bytes| self.session.note_events(id, count, bytes);
                 let progress = large.write(frame, frame_bytes, note_events)?;
-                if progress == Progress::Paused {
+                if progress == WriteProgress::Paused {
                     large.park();
                     if frame.is_empty() {
                         context.waker().wake_by_ref();
@@ -63,8 +63,8 @@ impl<B: Backend> WatchBody<B> {
                 return Ok(());
             }
             match self.session.poll_reply(context)? {
-                Poll::Ready(Outgoing::Whole(reply)) => reply.put_message(frame)?,
-                Poll::Ready(Outgoing::Large(large)) => self.large = Some(large),
+                Poll::Ready(OutgoingReply::Whole(reply)) => reply.put_message(frame)?,
+                Poll::Ready(OutgoingReply::Large(large)) => self.large = Some(large),
                 Poll::Pending => return Ok(()),
             }
         }

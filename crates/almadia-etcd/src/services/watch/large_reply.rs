@@ -16,10 +16,10 @@ pub(super) struct LargeReply {
     events: Box<EventCursor>,
     /// Fragment size limit, if the client requested fragments. As in etcd, a single event may exceed it.
     fragment_bytes_max: Option<usize>,
-    state: State,
+    state: EncodeState,
 }
 
-enum State {
+enum EncodeState {
     /// Computing the size of the next message: `count` events totalling `bytes` so far, resuming at `from`.
     Measuring {
         from: Position,
@@ -32,7 +32,7 @@ enum State {
 
 /// The result of a call to [`LargeReply::write`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(super) enum WriteProgress {
     /// The frame is full, or the task should yield.
     Paused,
     /// The response is complete.
@@ -42,7 +42,7 @@ pub(super) enum Progress {
 impl LargeReply {
     pub(super) fn new(head: WatchReply, events: Box<EventCursor>, fragment_bytes_max: Option<usize>) -> Self {
         Self {
-            state: State::measuring(&events),
+            state: EncodeState::measuring(&events),
             head,
             events,
             fragment_bytes_max,
@@ -64,30 +64,32 @@ impl LargeReply {
         frame: &mut Vec<u8>,
         frame_bytes: usize,
         note_events: impl Fn(i64, u64, usize),
-    ) -> Result<Progress, Status> {
+    ) -> Result<WriteProgress, Status> {
         while frame.len() < frame_bytes {
             match self.state {
-                State::Measuring { from, bytes, count } => match self.measure(from, bytes, count)? {
-                    None => return Ok(Progress::Paused),
-                    Some((_, 0)) => return Ok(Progress::Finished),
+                EncodeState::Measuring { from, bytes, count } => match self.measure(from, bytes, count)? {
+                    None => return Ok(WriteProgress::Paused),
+                    Some((_, 0)) => return Ok(WriteProgress::Finished),
                     Some((bytes, count)) => {
                         note_events(self.head.watch_id, count, bytes);
                         self.head.put_prefix_and_head(bytes, frame)?;
-                        self.state = State::Writing {
+                        self.state = EncodeState::Writing {
                             left: bytes,
                             offset: 0,
                         };
                     }
                 },
-                State::Writing { left: 0, .. } if !self.head.fragment => return Ok(Progress::Finished),
-                State::Writing { left: 0, .. } => self.state = State::measuring(&self.events),
-                State::Writing { left, offset } => {
+                EncodeState::Writing { left: 0, .. } if !self.head.fragment => {
+                    return Ok(WriteProgress::Finished);
+                }
+                EncodeState::Writing { left: 0, .. } => self.state = EncodeState::measuring(&self.events),
+                EncodeState::Writing { left, offset } => {
                     let room = frame_bytes - frame.len();
                     frame.reserve_exact(room.min(left));
                     let Some(event) = self.events.current().map_err(interrupted)? else {
                         return match self.events.is_finished() {
                             true => Err(interrupted(Refusal::Corrupt)),
-                            false => Ok(Progress::Paused),
+                            false => Ok(WriteProgress::Paused),
                         };
                     };
                     let rest = reply::event_field_len(event.size(self.head.with_prev)) - offset;
@@ -102,11 +104,11 @@ impl LargeReply {
                     } else {
                         offset + room
                     };
-                    self.state = State::Writing { left, offset };
+                    self.state = EncodeState::Writing { left, offset };
                 }
             }
         }
-        Ok(Progress::Paused)
+        Ok(WriteProgress::Paused)
     }
 
     /// Measures the next slice of events. Returns the next message's event size and count once they are known.
@@ -130,7 +132,7 @@ impl LargeReply {
             !is_full
         });
         if let Some(from) = next.map_err(interrupted)?.filter(|_| !is_full) {
-            self.state = State::Measuring { from, bytes, count };
+            self.state = EncodeState::Measuring { from, bytes, count };
             return Ok(None);
         }
         self.head.fragment = is_full;
@@ -138,7 +140,7 @@ impl LargeReply {
     }
 }
 
-impl State {
+impl EncodeState {
     fn measuring(events: &EventCursor) -> Self {
         Self::Measuring {
             from: events.position(),

@@ -11,7 +11,7 @@ mod session;
 mod ticker;
 
 use crate::backend::Backend;
-use crate::context::{Call, Shared};
+use crate::context::{Call, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::transport::backlog::Backlog;
@@ -20,7 +20,7 @@ use almadia_command::Revision;
 use almadia_store::watch::{KeyRange, Watch};
 use body::WatchBody;
 use pb::watch_create_request::FilterType;
-use session::Session;
+use session::WatchSession;
 use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
@@ -28,7 +28,7 @@ use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
-    shared: &Arc<Shared<B>>,
+    shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
@@ -42,7 +42,7 @@ pub(crate) async fn serve<B: Backend>(
     }
     let working = call.begin_stream();
     let requests = call.messages::<B, pb::WatchRequest>(shared);
-    let session = Session::new(shared.clone(), caller.clone(), requests, wants_leader, working);
+    let session = WatchSession::new(shared.clone(), caller.clone(), requests, wants_leader, working);
 
     let backlog = Backlog::new(shared.watch_backlog.clone(), shared.budget.plan());
     let response = wire::grpc_response(Body::new(WatchBody::new(session, backlog)));

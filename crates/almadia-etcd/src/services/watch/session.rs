@@ -5,7 +5,7 @@ use super::reply::WatchReply;
 use super::ticker::Ticker;
 use super::{DUPLICATE_ID, range_of, refusal_text, watch_of};
 use crate::backend::Backend;
-use crate::context::{Caller, CheckedDelivery, GuardedWatches, Shared, need_to_watch};
+use crate::context::{Caller, CheckedDelivery, GuardedWatches, ServiceContext, need_to_watch};
 use crate::error::ApiError;
 use crate::limits::Slot;
 use crate::proto::etcdserverpb as pb;
@@ -34,15 +34,15 @@ const NO_WATCH: i64 = -1;
 const REQUESTS_PER_TURN_MAX: usize = 64;
 
 /// The next response of a stream.
-pub(super) enum Outgoing {
+pub(super) enum OutgoingReply {
     /// Small enough to be encoded at once.
     Whole(WatchReply),
     Large(Box<LargeReply>),
 }
 
 /// The state of a watch stream, which is polled for its next response.
-pub(super) struct Session<B> {
-    shared: Arc<Shared<B>>,
+pub(super) struct WatchSession<B> {
+    shared: Arc<ServiceContext<B>>,
     caller: Caller,
     /// `None` once the client has closed its side.
     requests: Option<Messages<pb::WatchRequest>>,
@@ -50,7 +50,7 @@ pub(super) struct Session<B> {
     by_id: BTreeMap<i64, ClientWatch>,
     ids: BTreeMap<WatchSlot, i64>,
     next_id: i64,
-    replies: VecDeque<Outgoing>,
+    replies: VecDeque<OutgoingReply>,
     ticker: Option<Ticker>,
     /// A create request that awaits authorization. No further requests are read until it completes.
     knowing: Option<PendingPermit>,
@@ -92,9 +92,9 @@ struct ClientWatch {
     _place: Slot,
 }
 
-impl<B: Backend> Session<B> {
+impl<B: Backend> WatchSession<B> {
     pub(super) fn new(
-        shared: Arc<Shared<B>>,
+        shared: Arc<ServiceContext<B>>,
         caller: Caller,
         requests: Messages<pb::WatchRequest>,
         wants_leader: bool,
@@ -131,7 +131,7 @@ impl<B: Backend> Session<B> {
     }
 
     /// Returns the next response; an error ends the stream.
-    pub(super) fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<Outgoing, Status>> {
+    pub(super) fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<OutgoingReply, Status>> {
         self.wake.client.register(context);
         self.wake.events.register(context);
         let mut requests = 0;
@@ -359,7 +359,7 @@ impl<B: Backend> Session<B> {
     }
 
     fn reply(&mut self, reply: WatchReply) {
-        self.replies.push_back(Outgoing::Whole(reply));
+        self.replies.push_back(OutgoingReply::Whole(reply));
     }
 
     fn deliver(&mut self, checked: CheckedDelivery) {
@@ -389,7 +389,7 @@ impl<B: Backend> Session<B> {
                 if !self.replies.is_empty() {
                     large.park();
                 }
-                self.replies.push_back(Outgoing::Large(Box::new(large)));
+                self.replies.push_back(OutgoingReply::Large(Box::new(large)));
             }
             other => unreachable!("the store of the same release has no {other:?}"),
         }

@@ -27,7 +27,7 @@ pub(crate) fn is_placeholder(authority: &str) -> bool {
 }
 
 /// The input violates the protocol.
-pub(super) struct Malformed;
+pub(super) struct MalformedHeaderBlock;
 
 /// Rewrites the header blocks of one connection, in their order.
 #[derive(Default)]
@@ -40,10 +40,10 @@ pub(super) struct FieldRewriter {
 
 impl FieldRewriter {
     /// Returns the rewritten block, or `None` if the block needs no change.
-    pub(super) fn rewrite(&mut self, block: &[u8]) -> Result<Option<Vec<u8>>, Malformed> {
+    pub(super) fn rewrite(&mut self, block: &[u8]) -> Result<Option<Vec<u8>>, MalformedHeaderBlock> {
         let mut rewritten = Vec::new();
         let mut copied = 0;
-        let mut reader = Reader(block);
+        let mut reader = HpackReader(block);
         while let Some(&first) = reader.0.first() {
             let Some(edit) = self.field(first, &mut reader)? else {
                 continue;
@@ -65,14 +65,20 @@ impl FieldRewriter {
     }
 
     /// Reads one field representation (section 6), which begins with the byte `first`.
-    fn field(&mut self, first: u8, reader: &mut Reader<'_>) -> Result<Option<Edit>, Malformed> {
+    fn field(
+        &mut self,
+        first: u8,
+        reader: &mut HpackReader<'_>,
+    ) -> Result<Option<FieldEdit>, MalformedHeaderBlock> {
         match first {
             // An indexed field. Dynamic entries were replaced when they entered the table.
-            0x80.. => Ok((reader.integer(7)? == u32::from(STATIC_INDEX)).then_some(Edit {
-                removed_len: 1,
-                new_field: Some(STATIC_INDEX),
-                placeholder_len: 1,
-            })),
+            0x80.. => Ok(
+                (reader.integer(7)? == u32::from(STATIC_INDEX)).then_some(FieldEdit {
+                    removed_len: 1,
+                    new_field: Some(STATIC_INDEX),
+                    placeholder_len: 1,
+                }),
+            ),
             0x40.. => self.literal(reader, true),
             // A dynamic table size update.
             0x20.. => reader.integer(5).map(|_| None),
@@ -80,7 +86,11 @@ impl FieldRewriter {
         }
     }
 
-    fn literal(&mut self, reader: &mut Reader<'_>, enters_table: bool) -> Result<Option<Edit>, Malformed> {
+    fn literal(
+        &mut self,
+        reader: &mut HpackReader<'_>,
+        enters_table: bool,
+    ) -> Result<Option<FieldEdit>, MalformedHeaderBlock> {
         let is_authority = match reader.integer(if enters_table { 6 } else { 4 })? {
             0 => reader.string()?.is_authority_name(),
             index @ DYNAMIC_INDEX_MIN.. => {
@@ -103,7 +113,7 @@ impl FieldRewriter {
         if !needs_replacing(&value) || (value.is_empty() && enters_table) {
             return Ok(None);
         }
-        Ok(Some(Edit {
+        Ok(Some(FieldEdit {
             removed_len: len_before - reader.0.len(),
             new_field: None,
             placeholder_len: value.len().max(1),
@@ -112,7 +122,7 @@ impl FieldRewriter {
 }
 
 /// An edit that replaces the end of the last parsed field with a string literal of placeholder characters.
-struct Edit {
+struct FieldEdit {
     removed_len: usize,
     /// The first byte of the replacement, if the whole field is removed.
     new_field: Option<u8>,
@@ -139,15 +149,15 @@ pub(super) fn push_integer(into: &mut Vec<u8>, flags: u8, prefix_bits: u32, valu
 }
 
 /// The unread part of a header block.
-struct Reader<'a>(&'a [u8]);
+struct HpackReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
-    fn byte(&mut self) -> Result<u8, Malformed> {
-        self.0.split_off_first().copied().ok_or(Malformed)
+impl<'a> HpackReader<'a> {
+    fn byte(&mut self) -> Result<u8, MalformedHeaderBlock> {
+        self.0.split_off_first().copied().ok_or(MalformedHeaderBlock)
     }
 
     /// Reads an integer (section 5.1) of at most five bytes, as h2 does.
-    fn integer(&mut self, prefix_bits: u32) -> Result<u32, Malformed> {
+    fn integer(&mut self, prefix_bits: u32) -> Result<u32, MalformedHeaderBlock> {
         let prefix_max = (1 << prefix_bits) - 1;
         let mut value = u32::from(self.byte()?) & prefix_max;
         if value < prefix_max {
@@ -160,13 +170,13 @@ impl<'a> Reader<'a> {
                 return Ok(value);
             }
         }
-        Err(Malformed)
+        Err(MalformedHeaderBlock)
     }
 
-    fn string(&mut self) -> Result<StringLiteral<'a>, Malformed> {
+    fn string(&mut self) -> Result<StringLiteral<'a>, MalformedHeaderBlock> {
         let is_huffman = self.0.first().is_some_and(|&first| first >= 0x80);
         let len = self.integer(7)? as usize;
-        let bytes = self.0.split_off(..len).ok_or(Malformed)?;
+        let bytes = self.0.split_off(..len).ok_or(MalformedHeaderBlock)?;
         Ok(StringLiteral { is_huffman, bytes })
     }
 }
@@ -182,12 +192,13 @@ impl<'a> StringLiteral<'a> {
         self.bytes == if self.is_huffman { NAME_HUFFMAN } else { NAME }
     }
 
-    fn decode(&self) -> Result<Cow<'a, [u8]>, Malformed> {
+    fn decode(&self) -> Result<Cow<'a, [u8]>, MalformedHeaderBlock> {
         if !self.is_huffman {
             return Ok(Cow::Borrowed(self.bytes));
         }
         let mut decoded = Vec::with_capacity(self.bytes.len() * 2);
-        httlib_huffman::decode(self.bytes, &mut decoded, DecoderSpeed::FourBits).map_err(|_| Malformed)?;
+        httlib_huffman::decode(self.bytes, &mut decoded, DecoderSpeed::FourBits)
+            .map_err(|_| MalformedHeaderBlock)?;
         Ok(Cow::Owned(decoded))
     }
 }

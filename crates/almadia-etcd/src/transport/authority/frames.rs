@@ -2,7 +2,7 @@
 //!
 //! It reports no errors. At a malformed block it stops scanning, and the library closes the connection.
 
-use super::fields::{FieldRewriter, Malformed};
+use super::fields::{FieldRewriter, MalformedHeaderBlock};
 use crate::transport::activity::PREFACE;
 use std::borrow::Cow;
 
@@ -23,7 +23,7 @@ pub(super) const PADDED: u8 = 0x08;
 pub(super) const PRIORITY: u8 = 0x20;
 
 /// What to do with the bytes at the start of the input.
-pub(super) enum Step {
+pub(super) enum ScanAction {
     /// Forward this many bytes, at least one.
     Keep(usize),
     /// Pass on `frames` instead of the first `len` bytes.
@@ -33,7 +33,7 @@ pub(super) enum Step {
 }
 
 /// The scanner's position in the byte stream.
-enum Position {
+enum ScannerState {
     /// Within the connection preface, with these bytes remaining.
     Preface(&'static [u8]),
     /// In the frame sequence, with `skip` bytes remaining until the next frame header.
@@ -44,7 +44,7 @@ enum Position {
 
 /// Scans the bytes that one client sends.
 pub(super) struct FrameScanner {
-    position: Position,
+    position: ScannerState,
     fields: FieldRewriter,
     /// Maximum number of frames per header block. Scanning stops beyond it, which bounds the caller's buffer.
     block_frames_max: usize,
@@ -53,7 +53,7 @@ pub(super) struct FrameScanner {
 impl FrameScanner {
     pub(super) fn new(header_bytes_max: usize) -> Self {
         Self {
-            position: Position::Preface(PREFACE),
+            position: ScannerState::Preface(PREFACE),
             fields: FieldRewriter::default(),
             // No less than h2 accepts: the frames of the largest list plus a quarter, at least 5, between the first
             // frame and the last.
@@ -62,47 +62,47 @@ impl FrameScanner {
     }
 
     /// Returns the action for the start of `input`, which must not be empty.
-    pub(super) fn step(&mut self, input: &[u8]) -> Step {
+    pub(super) fn step(&mut self, input: &[u8]) -> ScanAction {
         let step = match self.position {
-            Position::Frames { skip: 0 } => self.frame(input),
-            Position::Frames { skip } => Ok(self.skip(skip, input)),
-            Position::Preface(expected) => self.preface(expected, input),
-            Position::Unscanned => Err(Malformed),
+            ScannerState::Frames { skip: 0 } => self.frame(input),
+            ScannerState::Frames { skip } => Ok(self.skip(skip, input)),
+            ScannerState::Preface(expected) => self.preface(expected, input),
+            ScannerState::Unscanned => Err(MalformedHeaderBlock),
         };
-        step.unwrap_or_else(|Malformed| {
-            self.position = Position::Unscanned;
-            Step::Keep(input.len())
+        step.unwrap_or_else(|MalformedHeaderBlock| {
+            self.position = ScannerState::Unscanned;
+            ScanAction::Keep(input.len())
         })
     }
 
-    fn preface(&mut self, expected: &'static [u8], input: &[u8]) -> Result<Step, Malformed> {
+    fn preface(&mut self, expected: &'static [u8], input: &[u8]) -> Result<ScanAction, MalformedHeaderBlock> {
         let len = expected.len().min(input.len());
-        self.position = match expected.strip_prefix(&input[..len]).ok_or(Malformed)? {
-            [] => Position::Frames { skip: 0 },
-            rest => Position::Preface(rest),
+        self.position = match expected.strip_prefix(&input[..len]).ok_or(MalformedHeaderBlock)? {
+            [] => ScannerState::Frames { skip: 0 },
+            rest => ScannerState::Preface(rest),
         };
-        Ok(Step::Keep(len))
+        Ok(ScanAction::Keep(len))
     }
 
-    fn skip(&mut self, len: usize, input: &[u8]) -> Step {
+    fn skip(&mut self, len: usize, input: &[u8]) -> ScanAction {
         let present = len.min(input.len());
-        self.position = Position::Frames { skip: len - present };
-        Step::Keep(present)
+        self.position = ScannerState::Frames { skip: len - present };
+        ScanAction::Keep(present)
     }
 
-    fn frame(&mut self, input: &[u8]) -> Result<Step, Malformed> {
+    fn frame(&mut self, input: &[u8]) -> Result<ScanAction, MalformedHeaderBlock> {
         let Some(header) = FrameHeader::parse(input) else {
-            return Ok(Step::Incomplete);
+            return Ok(ScanAction::Incomplete);
         };
         if header.kind != HEADERS {
             return Ok(self.skip(header.frame_len(), input));
         }
         let Some(len) = self.block_len(input)? else {
-            return Ok(Step::Incomplete);
+            return Ok(ScanAction::Incomplete);
         };
         let (priority, block) = unframe(header, &input[..len])?;
         Ok(match self.fields.rewrite(&block)? {
-            None => Step::Keep(len),
+            None => ScanAction::Keep(len),
             Some(block) => {
                 let payload = if priority.is_empty() {
                     block
@@ -110,13 +110,13 @@ impl FrameScanner {
                     [priority, &block].concat()
                 };
                 let frames = reframe(header, &payload);
-                Step::Replace { len, frames }
+                ScanAction::Replace { len, frames }
             }
         })
     }
 
     /// The length of the HEADERS frame at the start of `input` and its CONTINUATION frames, once all have arrived.
-    fn block_len(&self, input: &[u8]) -> Result<Option<usize>, Malformed> {
+    fn block_len(&self, input: &[u8]) -> Result<Option<usize>, MalformedHeaderBlock> {
         let mut len = 0;
         let mut stream = None;
         for _ in 0..self.block_frames_max {
@@ -125,7 +125,7 @@ impl FrameScanner {
             };
             let is_foreign = stream.is_some_and(|id| header.kind != CONTINUATION || header.stream != id);
             if is_foreign || header.payload_len > PAYLOAD_BYTES_MAX {
-                return Err(Malformed);
+                return Err(MalformedHeaderBlock);
             }
             stream = Some(header.stream);
             len += header.frame_len();
@@ -133,23 +133,28 @@ impl FrameScanner {
                 return Ok((len <= input.len()).then_some(len));
             }
         }
-        Err(Malformed)
+        Err(MalformedHeaderBlock)
     }
 }
 
 /// Returns the priority fields and the header block in `frames`, which are complete and begin with `first`.
-fn unframe(first: FrameHeader, frames: &[u8]) -> Result<(&[u8], Cow<'_, [u8]>), Malformed> {
+fn unframe(first: FrameHeader, frames: &[u8]) -> Result<(&[u8], Cow<'_, [u8]>), MalformedHeaderBlock> {
     let mut payload = &frames[FRAME_HEADER_BYTES..first.frame_len()];
     if first.flags & PADDED != 0 {
-        let (&padding, rest) = payload.split_first().ok_or(Malformed)?;
-        payload = &rest[..rest.len().checked_sub(padding.into()).ok_or(Malformed)?];
+        let (&padding, rest) = payload.split_first().ok_or(MalformedHeaderBlock)?;
+        payload = &rest[..rest
+            .len()
+            .checked_sub(padding.into())
+            .ok_or(MalformedHeaderBlock)?];
     }
     let priority_len = if first.flags & PRIORITY == 0 {
         0
     } else {
         PRIORITY_BYTES
     };
-    let (priority, fragment) = payload.split_at_checked(priority_len).ok_or(Malformed)?;
+    let (priority, fragment) = payload
+        .split_at_checked(priority_len)
+        .ok_or(MalformedHeaderBlock)?;
     let mut block = Cow::Borrowed(fragment);
     let mut rest = &frames[first.frame_len()..];
     while let Some(header) = FrameHeader::parse(rest) {

@@ -10,7 +10,7 @@ mod frames;
 pub(crate) use fields::is_placeholder;
 
 use bytes::{Buf, BytesMut};
-use frames::{FrameScanner, Step};
+use frames::{FrameScanner, ScanAction};
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -49,16 +49,16 @@ impl<IO> AuthorityFilter<IO> {
         let mut in_place = 0;
         while !rest.is_empty() {
             let len = match self.scanner.step(rest) {
-                Step::Incomplete => break,
-                Step::Keep(len) if !is_joined && self.output.is_empty() => {
+                ScanAction::Incomplete => break,
+                ScanAction::Keep(len) if !is_joined && self.output.is_empty() => {
                     in_place += len;
                     len
                 }
-                Step::Keep(len) => {
+                ScanAction::Keep(len) => {
                     self.output.extend_from_slice(&rest[..len]);
                     len
                 }
-                Step::Replace { len, frames } => {
+                ScanAction::Replace { len, frames } => {
                     self.output.extend_from_slice(&frames);
                     len
                 }

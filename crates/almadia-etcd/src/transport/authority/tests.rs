@@ -25,7 +25,7 @@ const PLAIN: FieldStyle = FieldStyle {
 };
 
 #[derive(Clone, Debug)]
-struct Call {
+struct TestRequest {
     table_bytes: Option<usize>,
     authority: (String, FieldStyle),
     metadata: Vec<(String, FieldStyle)>,
@@ -33,7 +33,7 @@ struct Call {
     body: Vec<u8>,
 }
 
-impl Call {
+impl TestRequest {
     fn to(authority: &str, style: FieldStyle) -> Self {
         Self {
             table_bytes: None,
@@ -58,7 +58,7 @@ impl Call {
 const VALID: &str = "localhost:2379|\\[::1\\]:2379|[a-z]{1,200}";
 const ANY: &str = "a:1,b:2|\\[::1\\]:1,\\[::2\\]:2|%2Ftmp%2Fs|/tmp/s|localhost:2379|[ -~é]{0,3}|[ -~]{0,300}";
 
-fn calls(authorities: &'static str) -> impl Strategy<Value = Vec<Call>> {
+fn calls(authorities: &'static str) -> impl Strategy<Value = Vec<TestRequest>> {
     // Some values look like authorities, and some repeat, so that they are found in the table.
     let metadata = prop::collection::vec(("a:1,b:2|[a-c]|[!-~]{0,200}", field_styles()), 0..5);
     let table_bytes = prop::option::weighted(0.1, 0..=4096usize);
@@ -74,7 +74,7 @@ fn calls(authorities: &'static str) -> impl Strategy<Value = Vec<Call>> {
         if authority.0.is_empty() {
             authority.1.literal = 0;
         }
-        Call {
+        TestRequest {
             table_bytes,
             authority,
             metadata,
@@ -85,7 +85,7 @@ fn calls(authorities: &'static str) -> impl Strategy<Value = Vec<Call>> {
     prop::collection::vec(call, 1..30)
 }
 
-fn encode(calls: &[Call]) -> Vec<u8> {
+fn encode(calls: &[TestRequest]) -> Vec<u8> {
     let mut client = TestClient::new();
     for call in calls {
         if let Some(bytes) = call.table_bytes {
@@ -148,7 +148,7 @@ proptest! {
     /// A desynchronized HPACK table would cause a wrong header value or a closed connection.
     #[test]
     fn authority_filter_preserves_request_headers(calls in calls(ANY), read_len in read_lens()) {
-        let expected: Vec<_> = calls.iter().map(Call::expected).collect();
+        let expected: Vec<_> = calls.iter().map(TestRequest::expected).collect();
         prop_assert_eq!(served(&encode(&calls), read_len), expected);
     }
 
@@ -179,8 +179,8 @@ fn oversized_rewritten_block_is_split() {
         ..PLAIN
     };
     let calls = [
-        Call::to(&"a:1,".repeat(5000), huffman),
-        Call::to("a:1,b:2", huffman),
+        TestRequest::to(&"a:1,".repeat(5000), huffman),
+        TestRequest::to("a:1,b:2", huffman),
     ];
     assert_eq!(served(&encode(&calls), 1000), calls.map(|call| call.expected()));
 }
@@ -192,14 +192,14 @@ fn control_characters_and_empty_table_entry_are_not_replaced() {
         indexed: false,
         ..PLAIN
     };
-    let calls = ["a\r\nb", "", "a:1,b:2"].map(|authority| Call::to(authority, literal));
+    let calls = ["a\r\nb", "", "a:1,b:2"].map(|authority| TestRequest::to(authority, literal));
     assert_eq!(served(&encode(&calls), 1000), [["!!!!!!!"]]);
 }
 
 #[test]
 fn http1_passes_through_unbuffered() {
     let mut filter = new_filter();
-    let frames = encode(&[Call::to("a:1,b:2", PLAIN)]);
+    let frames = encode(&[TestRequest::to("a:1,b:2", PLAIN)]);
     for read in [&b"P"[..], b"OST / HTTP/1.1\r\n\r\n", &frames] {
         assert_eq!(filter.filter(read), read.len());
     }

@@ -3,7 +3,7 @@
 //! Every served method ([`methods`]) is called without a token, with an invalid one, by an ordinary user, and by root.
 //! Other calls use keys that the user may not access.
 
-use super::methods::{self, AllowedUsers, Case, ErrorStyle};
+use super::methods::{self, AllowedUsers, ErrorStyle, MethodCase};
 use super::*;
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ async fn method_table_matches_served_methods() {
 async fn every_method_enforces_permissions() {
     let guarded = AuthFixture::new().await;
     for case in methods::all() {
-        let Case { method, open, .. } = case;
+        let MethodCase { method, open, .. } = case;
         let call = async |client: &Client| client.first(method, &case.request).await.map(|_| ());
         let refused = |found: CallResult<()>, (code, text): (Code, &str)| {
             let found = found.expect_err(method);

@@ -98,7 +98,7 @@ impl Etcd {
 }
 
 /// A server under test and its users' tokens.
-struct Side {
+struct AuthServerUnderTest {
     nobody: Client,
     tokens: BTreeMap<&'static str, String>,
 }
@@ -107,7 +107,7 @@ struct Side {
 #[derive(Debug, PartialEq)]
 struct Outcome(Result<Vec<u8>, (Code, String)>);
 
-impl Side {
+impl AuthServerUnderTest {
     fn new(nobody: Client) -> Self {
         Self {
             nobody,
@@ -132,34 +132,34 @@ impl Side {
         }))
     }
 
-    async fn call(&self, user: &str, call: &Call) -> Outcome {
+    async fn call(&self, user: &str, call: &AuthTestRequest) -> Outcome {
         let client = self.as_user(user);
         Outcome(match call {
-            Call::Kv(Ask::Range(request)) => {
+            AuthTestRequest::Kv(Ask::Range(request)) => {
                 cleaned::<pb::RangeResponse>(client.call("KV/Range", request).await, |m| &mut m.header)
             }
-            Call::Kv(Ask::Put(request)) => {
+            AuthTestRequest::Kv(Ask::Put(request)) => {
                 cleaned::<pb::PutResponse>(client.call("KV/Put", request).await, |m| &mut m.header)
             }
-            Call::Kv(Ask::DeleteRange(request)) => {
+            AuthTestRequest::Kv(Ask::DeleteRange(request)) => {
                 cleaned::<pb::DeleteRangeResponse>(client.call("KV/DeleteRange", request).await, |m| {
                     &mut m.header
                 })
             }
-            Call::Kv(Ask::Txn(request)) => {
+            AuthTestRequest::Kv(Ask::Txn(request)) => {
                 cleaned::<pb::TxnResponse>(client.call("KV/Txn", request).await, |m| &mut m.header)
             }
-            Call::Kv(Ask::Compact(request)) => {
+            AuthTestRequest::Kv(Ask::Compact(request)) => {
                 cleaned::<pb::CompactionResponse>(client.call("KV/Compact", request).await, |m| &mut m.header)
             }
-            Call::Grant(request) => {
+            AuthTestRequest::Grant(request) => {
                 cleaned::<pb::LeaseGrantResponse>(client.call("Lease/LeaseGrant", request).await, |m| {
                     &mut m.header
                 })
             }
             // All responses to changes begin with a header, and so do the lists.
-            Call::Manage(method, request) => {
-                cleaned::<GenericResponse>(client.call(method, &Encoded(request.clone())).await, |m| {
+            AuthTestRequest::Manage(method, request) => {
+                cleaned::<GenericResponse>(client.call(method, &RawMessage(request.clone())).await, |m| {
                     &mut m.header
                 })
             }
@@ -189,13 +189,13 @@ fn cleaned<M: Message>(
 }
 
 #[derive(Debug)]
-enum Call {
+enum AuthTestRequest {
     Kv(Ask),
     Grant(pb::LeaseGrantRequest),
     Manage(&'static str, Vec<u8>),
 }
 
-impl Call {
+impl AuthTestRequest {
     fn draw(random: &mut TestRng, revision: i64) -> Self {
         if random.one_in(2) {
             loop {
@@ -309,8 +309,8 @@ async fn random_auth_requests_match_etcd() {
     let etcd = Etcd::start(&program);
     let server = TestServer::with(config()).await;
     let (mut theirs, mut ours) = (
-        Side::new(etcd.connect().await),
-        Side::new(Client::of(&server).await),
+        AuthServerUnderTest::new(etcd.connect().await),
+        AuthServerUnderTest::new(Client::of(&server).await),
     );
     let first = pb::CompactionRequest::default();
     let _: CallResult<pb::CompactionResponse> = theirs.nobody.call("KV/Compact", &first).await;
@@ -341,10 +341,10 @@ async fn random_auth_requests_match_etcd() {
                 format!("login of {user}"),
             )
         } else {
-            let mut call = Call::draw(&mut random, revision);
+            let mut call = AuthTestRequest::draw(&mut random, revision);
             match &mut call {
-                Call::Kv(ask) if known_orders => *ask = ask.clone().with_known_orders(),
-                Call::Manage("Auth/RoleGet", _) if shows_roots => continue,
+                AuthTestRequest::Kv(ask) if known_orders => *ask = ask.clone().with_known_orders(),
+                AuthTestRequest::Manage("Auth/RoleGet", _) if shows_roots => continue,
                 _ => {}
             }
             (
@@ -374,9 +374,9 @@ fn scene_revision(server: &TestServer) -> i64 {
 
 /// A pre-encoded message, so that one function can call any method.
 #[derive(Clone, PartialEq, Debug, Default)]
-struct Encoded(Vec<u8>);
+struct RawMessage(Vec<u8>);
 
-impl Message for Encoded {
+impl Message for RawMessage {
     fn encode_raw(&self, into: &mut impl bytes::BufMut) {
         into.put_slice(&self.0);
     }

@@ -32,7 +32,7 @@ pub enum ErrorStyle {
 
 /// A method and a sample request for it.
 #[derive(Clone)]
-pub struct Case {
+pub struct MethodCase {
     /// `package.Service/Method`.
     pub method: &'static str,
     pub request: Vec<u8>,
@@ -42,7 +42,7 @@ pub struct Case {
     pub comes_to: Option<&'static str>,
 }
 
-impl Case {
+impl MethodCase {
     fn comes_to(self, text: &'static str) -> Self {
         Self {
             comes_to: Some(text),
@@ -51,12 +51,12 @@ impl Case {
     }
 }
 
-fn case(method: &'static str, request: &impl Message, open: AllowedUsers) -> Case {
+fn case(method: &'static str, request: &impl Message, open: AllowedUsers) -> MethodCase {
     let words = match method.starts_with("v3") {
         true => ErrorStyle::Uncoded,
         false => ErrorStyle::Clients,
     };
-    Case {
+    MethodCase {
         method,
         request: request.encode_to_vec(),
         open,
@@ -66,7 +66,7 @@ fn case(method: &'static str, request: &impl Message, open: AllowedUsers) -> Cas
 }
 
 /// Returns all methods except [`WATCH`], in dependency order.
-pub fn all() -> Vec<Case> {
+pub fn all() -> Vec<MethodCase> {
     let [kv, leases, members] = [kv(), leases(), members()];
     [
         kv,
@@ -82,7 +82,7 @@ pub fn all() -> Vec<Case> {
 }
 
 /// Returns the cases for methods that check key permissions themselves. `lease` is queued under `name`.
-pub fn of_names(name: &'static str, lease: i64) -> Vec<Case> {
+pub fn of_names(name: &'static str, lease: i64) -> Vec<MethodCase> {
     let key = format!("{name}/{lease:x}");
     let leader = || {
         Some(v3electionpb::LeaderKey {
@@ -120,7 +120,7 @@ pub fn of_names(name: &'static str, lease: i64) -> Vec<Case> {
 }
 
 /// Builds a Campaign case.
-pub fn campaign(name: &'static str, lease: i64) -> Case {
+pub fn campaign(name: &'static str, lease: i64) -> MethodCase {
     let campaign = v3electionpb::CampaignRequest {
         name: name.into(),
         lease,
@@ -130,7 +130,7 @@ pub fn campaign(name: &'static str, lease: i64) -> Case {
 }
 
 /// Builds a RangeStream case.
-pub fn range_stream(key: &'static str, range_end: &'static str) -> Case {
+pub fn range_stream(key: &'static str, range_end: &'static str) -> MethodCase {
     let range = pb::RangeRequest {
         key: key.into(),
         range_end: range_end.into(),
@@ -139,7 +139,7 @@ pub fn range_stream(key: &'static str, range_end: &'static str) -> Case {
     case("etcdserverpb.KV/RangeStream", &range, AllowedUsers::Users)
 }
 
-fn kv() -> Vec<Case> {
+fn kv() -> Vec<MethodCase> {
     let range = pb::RangeRequest {
         key: "a".into(),
         ..Default::default()
@@ -170,7 +170,7 @@ fn kv() -> Vec<Case> {
 }
 
 /// Returns the cases for leases and their attached keys.
-fn leases() -> Vec<Case> {
+fn leases() -> Vec<MethodCase> {
     let grant = pb::LeaseGrantRequest { ttl: 60, id: 5 };
     let keep = pb::LeaseKeepAliveRequest { id: 5 };
     let left = pb::LeaseTimeToLiveRequest { id: 5, keys: true };
@@ -189,7 +189,7 @@ fn leases() -> Vec<Case> {
     cases
 }
 
-fn members() -> Vec<Case> {
+fn members() -> Vec<MethodCase> {
     let list = pb::MemberListRequest { linearizable: false };
     let urls = || vec!["http://127.0.0.1:1".to_owned()];
     let add = pb::MemberAddRequest {
@@ -211,7 +211,7 @@ fn members() -> Vec<Case> {
     ]
 }
 
-fn maintenance() -> Vec<Case> {
+fn maintenance() -> Vec<MethodCase> {
     let alarm = |action| pb::AlarmRequest {
         action,
         alarm: 1,
@@ -248,7 +248,7 @@ fn maintenance() -> Vec<Case> {
 }
 
 /// Returns the cases for Almadia-specific methods.
-fn own() -> Vec<Case> {
+fn own() -> Vec<MethodCase> {
     let admin = |method, open| case(method, &pb::StatusRequest {}, open);
     let disabled = "fault injection is not enabled on this member; start it with --enable-fault-injection (do not use it in production)";
     vec![
@@ -274,7 +274,7 @@ fn own() -> Vec<Case> {
 }
 
 /// Returns the cases for methods that clients call before logging in.
-fn open() -> Vec<Case> {
+fn open() -> Vec<MethodCase> {
     let health = grpc_health_v1::HealthCheckRequest::default();
     let question = grpc_reflection_v1::server_reflection_request::MessageRequest::ListServices(String::new());
     let reflection = grpc_reflection_v1::ServerReflectionRequest {
@@ -300,7 +300,7 @@ fn open() -> Vec<Case> {
 }
 
 /// Returns the user management cases, ordered so that root's calls succeed together with [`roles`].
-fn users() -> Vec<Case> {
+fn users() -> Vec<MethodCase> {
     let add = pb::AuthUserAddRequest {
         name: "n".into(),
         ..Default::default()
@@ -331,7 +331,7 @@ fn users() -> Vec<Case> {
     ]
 }
 
-fn roles() -> Vec<Case> {
+fn roles() -> Vec<MethodCase> {
     let name = || "n".to_owned();
     let permission = authpb::Permission {
         perm_type: 0,

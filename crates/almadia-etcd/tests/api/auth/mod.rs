@@ -73,7 +73,7 @@ impl Client {
                 .insert("token", token.parse().expect("it is metadata"));
         }
         let answer = client
-            .unary(request, path, crate::raw::Raw)
+            .unary(request, path, crate::raw::RawCodec)
             .await
             .map(Response::into_inner);
         let answer = answer.map_err(|status| (status.code(), status.message().to_owned()))?;
@@ -94,7 +94,7 @@ impl Client {
         }
         let answer = async {
             let mut answers = client
-                .streaming(request, path, crate::raw::Raw)
+                .streaming(request, path, crate::raw::RawCodec)
                 .await?
                 .into_inner();
             let first = answers.message().await?;

@@ -2,7 +2,7 @@
 //!
 //! The JSON encodes random protocol messages in the forms that clients use, and is then mutated as text.
 
-use super::generate::{Protocol, pool};
+use super::generate::{ProtoSchema, pool};
 use super::{ANSWERS_MAX, PATIENCE, REQUESTS_PER_STORE, listen_for_panics, number_from, take_panic};
 use almadia_etcd::Config;
 use almadia_test_server::{FakeApi, FakeBackend};
@@ -74,7 +74,7 @@ fn gateway_survives_mutated_requests() {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     let seed = number_from("ALMADIA_FUZZ_SEED").unwrap_or(now.as_nanos() as u64);
     let end = Instant::now() + Duration::from_secs(number_from("ALMADIA_FUZZ_SECONDS").unwrap_or(1));
-    let (protocol, pool) = (Protocol::read(), pool());
+    let (protocol, pool) = (ProtoSchema::read(), pool());
     let mut rng = TestRng::new(seed);
     let (mut requests, mut served) = (0, 0);
     while Instant::now() < end {
@@ -103,7 +103,7 @@ fn gateway_survives_mutated_requests() {
     println!("gateway: {requests} requests, {served} carried out, seed {seed}");
 }
 
-fn draw(protocol: &Protocol, pool: &DescriptorPool, rng: &mut TestRng) -> (String, Vec<u8>) {
+fn draw(protocol: &ProtoSchema, pool: &DescriptorPool, rng: &mut TestRng) -> (String, Vec<u8>) {
     let (path, name) = PATHS[rng.below(PATHS.len() as u64) as usize];
     let mut path = format!("/v3/{path}").into_bytes();
     if rng.below(20) == 0 {

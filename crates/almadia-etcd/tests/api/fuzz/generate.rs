@@ -89,7 +89,7 @@ struct Field {
 }
 
 /// The methods and messages defined in the proto files.
-pub struct Protocol {
+pub struct ProtoSchema {
     messages: BTreeMap<String, Vec<Field>>,
     methods: BTreeMap<String, Vec<Method>>,
 }
@@ -103,7 +103,7 @@ pub fn pool() -> DescriptorPool {
     pool
 }
 
-impl Protocol {
+impl ProtoSchema {
     pub fn read() -> Self {
         let pool = pool();
         let (mut messages, mut methods) = (BTreeMap::new(), BTreeMap::new());

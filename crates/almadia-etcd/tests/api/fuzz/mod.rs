@@ -9,13 +9,13 @@
 mod gateway;
 mod generate;
 
-use crate::raw::Raw;
+use crate::raw::RawCodec;
 use almadia_etcd::{ApiService, Config};
 use almadia_test_cluster::TestCluster;
 use almadia_test_server::{FakeApi, FakeBackend};
 use almadia_test_support::TestRng;
 use bytes::Bytes;
-use generate::{Method, Protocol};
+use generate::{Method, ProtoSchema};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant, SystemTime};
@@ -80,8 +80,8 @@ trait Api: GrpcService<Body, ResponseBody = Body, Error = Infallible> + Clone {}
 impl<T: GrpcService<Body, ResponseBody = Body, Error = Infallible> + Clone> Api for T {}
 
 /// A fuzzing run against one service.
-struct Attack {
-    protocol: Protocol,
+struct FuzzRun {
+    protocol: ProtoSchema,
     methods: Vec<Method>,
     rng: TestRng,
     seed: u64,
@@ -89,7 +89,7 @@ struct Attack {
     served: usize,
 }
 
-impl Attack {
+impl FuzzRun {
     /// Sends one batch of `REQUESTS_PER_STORE` requests to the backend.
     async fn on(&mut self, edge: impl Api) {
         for _ in 0..REQUESTS_PER_STORE {
@@ -112,10 +112,10 @@ fn fuzz(service: &str, behind: FuzzBackend) {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     let seed = number_from("ALMADIA_FUZZ_SEED").unwrap_or(now.as_nanos() as u64);
     let end = Instant::now() + Duration::from_secs(number_from("ALMADIA_FUZZ_SECONDS").unwrap_or(1));
-    let protocol = Protocol::read();
+    let protocol = ProtoSchema::read();
     let methods = protocol.methods_of(service);
     assert!(!methods.is_empty(), "{service} has methods");
-    let mut attack = Attack {
+    let mut attack = FuzzRun {
         protocol,
         methods,
         rng: TestRng::new(seed),
@@ -148,7 +148,7 @@ fn fuzz(service: &str, behind: FuzzBackend) {
             }
         });
     }
-    let Attack { requests, served, .. } = attack;
+    let FuzzRun { requests, served, .. } = attack;
     assert!(
         served > 0,
         "seed {seed}: nothing of {requests} requests to {service} was carried out"
@@ -156,7 +156,7 @@ fn fuzz(service: &str, behind: FuzzBackend) {
     println!("{service} of a {behind:?}: {requests} requests, {served} carried out, seed {seed}");
 }
 
-fn messages_for(protocol: &Protocol, method: &Method, rng: &mut TestRng) -> Vec<Bytes> {
+fn messages_for(protocol: &ProtoSchema, method: &Method, rng: &mut TestRng) -> Vec<Bytes> {
     let count = if method.takes_stream {
         1 + rng.below(MESSAGES_MAX)
     } else {
@@ -174,7 +174,7 @@ async fn call(edge: &impl Api, method: &Method, messages: &[Bytes]) -> bool {
     let answered = async {
         client.ready().await.unwrap();
         let request = tonic::Request::new(tokio_stream::iter(messages.to_vec()));
-        let mut answers = match client.streaming(request, path, Raw).await {
+        let mut answers = match client.streaming(request, path, RawCodec).await {
             Ok(answers) => answers.into_inner(),
             Err(_) => return false,
         };

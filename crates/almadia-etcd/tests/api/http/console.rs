@@ -175,12 +175,12 @@ async fn console_can_be_disabled() {
 }
 
 /// An incremental reader of server-sent events.
-struct Events {
+struct SseReader {
     talk: StreamingResponse,
     text: String,
 }
 
-impl Events {
+impl SseReader {
     async fn begin(at: SocketAddr, headers: &[(&str, &str)]) -> Self {
         let talk = StreamingResponse::begin(at, "GET", "/console/stream", headers, "").await;
         Self {
@@ -219,7 +219,7 @@ impl Events {
 async fn stream_reports_cluster_state() {
     let server = TestServer::new().await;
     post(server.address, "/v3/kv/put", r#"{"key":"Zm9v","value":"MQ=="}"#).await;
-    let mut events = Events::begin(server.address, &[]).await;
+    let mut events = SseReader::begin(server.address, &[]).await;
     let kind = events
         .talk
         .headers
@@ -250,7 +250,7 @@ async fn stream_reports_cluster_state() {
     assert_eq!(look["events"][0]["kind"], "leader");
     // Each subscriber receives an event once; later subscribers receive it again.
     assert_eq!(events.look().await["events"], json!([]));
-    let mut later = Events::begin(server.address, &[]).await;
+    let mut later = SseReader::begin(server.address, &[]).await;
     let (_, welcome) = later.next().await.expect("a welcome");
     assert_eq!(welcome["events"][0]["kind"], "leader");
     drop((events, later));
@@ -262,7 +262,7 @@ async fn stream_reports_cluster_state() {
 async fn stream_reports_request_latency() {
     let server = TestServer::new().await;
     let at = server.address;
-    let mut events = Events::begin(at, &[]).await;
+    let mut events = SseReader::begin(at, &[]).await;
     let nothing = json!({"read": null, "write": null});
     assert_eq!(events.look().await["served"]["latency"], nothing);
     for _ in 0..3 {
@@ -360,7 +360,7 @@ async fn monitor_runs_only_while_subscribed() {
     assert_eq!(counts.open.load(Ordering::SeqCst), 0);
     let mut viewers = Vec::new();
     for _ in 0..3 {
-        let mut viewer = Events::begin(server.address, &[]).await;
+        let mut viewer = SseReader::begin(server.address, &[]).await;
         viewer.look().await;
         viewers.push(viewer);
     }
@@ -376,7 +376,7 @@ async fn monitor_runs_only_while_subscribed() {
         .expect("the cluster monitor ends with the last viewer");
     let looks = counts.looks.load(Ordering::SeqCst);
     // A later subscriber gets a new one.
-    Events::begin(server.address, &[]).await.look().await;
+    SseReader::begin(server.address, &[]).await.look().await;
     assert!(counts.looks.load(Ordering::SeqCst) > looks);
 }
 
@@ -385,7 +385,7 @@ async fn subscriber_count_is_limited() {
     let server = TestServer::new().await;
     let mut viewers = Vec::new();
     let refused = loop {
-        let viewer = Events::begin(server.address, &[]).await;
+        let viewer = SseReader::begin(server.address, &[]).await;
         if viewer.talk.status != 200 {
             break viewer.talk.status;
         }
@@ -396,7 +396,7 @@ async fn subscriber_count_is_limited() {
     viewers.last_mut().expect("there are some").look().await;
     viewers.pop();
     let freed = async {
-        while Events::begin(server.address, &[]).await.talk.status != 200 {
+        while SseReader::begin(server.address, &[]).await.talk.status != 200 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -408,7 +408,7 @@ async fn subscriber_count_is_limited() {
 #[tokio::test]
 async fn stream_ends_on_shutdown() {
     let server = TestServer::new().await;
-    let mut events = Events::begin(server.address, &[]).await;
+    let mut events = SseReader::begin(server.address, &[]).await;
     events.look().await;
     let reading = async { while events.next().await.is_some() {} };
     tokio::time::timeout(Duration::from_secs(10), async {
@@ -470,7 +470,7 @@ async fn console_data_requires_root_when_auth_is_enabled() {
         (allowed.status, allowed.json()),
         (200, json!({"live": 0, "ranges": []}))
     );
-    let mut events = Events::begin(at, &[("Authorization", &bob)]).await;
+    let mut events = SseReader::begin(at, &[("Authorization", &bob)]).await;
     events.look().await;
     // The permission is checked for every message.
     let revoke = r#"{"name":"bob","role":"root"}"#;

@@ -53,7 +53,7 @@ fn leader_key(rev: i64, lease: i64) -> LeaderKey {
     }
 }
 
-impl Stage {
+impl ScenarioContext {
     async fn campaign(&mut self, lease: i64, value: &str) {
         let words = won(self.election.campaign(campaign_request(lease, value)).await);
         self.hear(words);
@@ -111,7 +111,7 @@ async fn outcome(waiting: JoinHandle<String>) -> String {
 /// Checks the error messages, keys and headers.
 #[tokio::test]
 async fn single_candidate_campaigns_proclaims_and_resigns() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         stage.leader().await;
         stage.campaign(5, "a").await;
         stage.grant(5, 100).await;
@@ -163,7 +163,7 @@ async fn single_candidate_campaigns_proclaims_and_resigns() {
 /// The header has the revision at which the candidate entered the queue.
 #[tokio::test]
 async fn candidates_are_elected_in_order() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         for lease in [5, 6, 7] {
             stage.grant(lease, 100).await;
         }
@@ -194,7 +194,7 @@ async fn candidates_are_elected_in_order() {
 
 #[tokio::test]
 async fn disconnected_candidate_key_is_deleted() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         stage.grant(5, 100).await;
         stage.grant(6, 100).await;
         stage.campaign(5, "a").await;
@@ -215,7 +215,7 @@ async fn disconnected_candidate_key_is_deleted() {
 /// Each value arrives in order, with the revision of its change.
 #[tokio::test]
 async fn observe_reports_every_leader_and_value() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         stage.grant(5, 100).await;
         stage.grant(6, 100).await;
         stage.campaign(5, "a").await;
@@ -259,7 +259,7 @@ async fn observe_reports_every_leader_and_value() {
 #[tokio::test]
 async fn observe_waits_for_first_leader() {
     let server = TestServer::new().await;
-    let mut stage = Stage::new(server.channel().await);
+    let mut stage = ScenarioContext::new(server.channel().await);
     stage.grant(5, 100).await;
     let mut observed = stage.observe().await;
     stage.campaign(5, "a").await;
@@ -272,7 +272,7 @@ async fn observe_waits_for_first_leader() {
 #[tokio::test]
 async fn campaign_fails_if_lease_ends_while_waiting() {
     let server = TestServer::new().await;
-    let mut stage = Stage::new(server.channel().await);
+    let mut stage = ScenarioContext::new(server.channel().await);
     stage.grant(5, 100).await;
     stage.grant(6, 100).await;
     stage.campaign(5, "a").await;

@@ -6,7 +6,7 @@ use tonic::Code;
 
 #[tokio::test]
 async fn grant_validates_id_and_ttl() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         stage.grant(5, 100).await;
         stage.grant(5, 100).await;
         stage.grant(6, 9_000_000_000).await;
@@ -51,7 +51,7 @@ async fn grant_validates_id_and_ttl() {
 /// Keys that were overwritten or deleted earlier are not affected, and the ID can be reused.
 #[tokio::test]
 async fn revoke_deletes_attached_keys_in_one_revision() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         stage.put("a", 5).await;
         stage.grant(5, 100).await;
         stage.grant(6, 100).await;
@@ -106,14 +106,14 @@ async fn revoke_deletes_attached_keys_in_one_revision() {
     .await;
 }
 
-async fn renew(stage: &mut Stage, ids: &[i64]) -> Vec<pb::LeaseKeepAliveResponse> {
+async fn renew(stage: &mut ScenarioContext, ids: &[i64]) -> Vec<pb::LeaseKeepAliveResponse> {
     let (give, requests) = mpsc::channel(ids.len().max(1));
     for id in ids {
         let request = pb::LeaseKeepAliveRequest { id: *id };
         give.send(request).await.expect("there is room for all");
     }
     drop(give);
-    let answers = stage.lease.lease_keep_alive(Requests(requests)).await;
+    let answers = stage.lease.lease_keep_alive(TestRequestStream(requests)).await;
     let mut answers = answers.expect("the stream is answered").into_inner();
     let mut heard = Vec::new();
     while let Some(answer) = answers.message().await.expect("no answer is an error") {
@@ -125,7 +125,7 @@ async fn renew(stage: &mut Stage, ids: &[i64]) -> Vec<pb::LeaseKeepAliveResponse
 /// An unknown lease is not an error. The stream ends when the client closes its side.
 #[tokio::test]
 async fn keep_alive_responds_to_each_request_in_order() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         stage.grant(5, 100).await;
         stage.grant(-7, 30).await;
         stage.put("k", 5).await;
@@ -164,7 +164,7 @@ async fn keep_alive_responds_to_each_request_in_order() {
 #[tokio::test]
 async fn keep_alive_handles_many_pipelined_requests() {
     let server = TestServer::new().await;
-    let mut stage = Stage::new(server.channel().await);
+    let mut stage = ScenarioContext::new(server.channel().await);
     for id in 1..=10 {
         stage.grant(id, 100 + id).await;
     }
@@ -181,7 +181,7 @@ async fn keep_alive_handles_many_pipelined_requests() {
 #[tokio::test]
 async fn keep_alive_fails_without_leader() {
     let server = TestServer::new().await;
-    let mut stage = Stage::new(server.channel().await);
+    let mut stage = ScenarioContext::new(server.channel().await);
     stage.grant(5, 100).await;
     let no_leader = BackendFaults {
         no_leader: true,
@@ -189,7 +189,7 @@ async fn keep_alive_fails_without_leader() {
     };
     server.backend.set_faults(no_leader);
     let (give, requests) = mpsc::channel(4);
-    let answers = stage.lease.lease_keep_alive(Requests(requests)).await;
+    let answers = stage.lease.lease_keep_alive(TestRequestStream(requests)).await;
     let mut answers = answers.expect("the stream begins").into_inner();
     give.send(pb::LeaseKeepAliveRequest { id: 5 })
         .await
@@ -211,7 +211,7 @@ async fn keep_alive_fails_without_leader() {
 /// The time is rounded down, and is -1 for an unknown lease. Keys are returned only on request.
 #[tokio::test]
 async fn time_to_live_reports_remaining_time_and_keys() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         stage.grant(5, 100).await;
         stage.put("b", 5).await;
         stage.put("a", 5).await;
@@ -252,7 +252,7 @@ async fn time_to_live_reports_remaining_time_and_keys() {
 
 #[tokio::test]
 async fn leases_are_listed_by_expiry() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         for (id, ttl) in [(1, 300), (2, 100), (3, 200)] {
             stage.grant(id, ttl).await;
         }

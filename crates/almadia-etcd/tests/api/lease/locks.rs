@@ -21,7 +21,7 @@ fn locked(locked: Result<Response<LockResponse>, Status>) -> String {
     format!("lock: {words}")
 }
 
-impl Stage {
+impl ScenarioContext {
     async fn lock(&mut self, name: &str, lease: i64) {
         let words = locked(self.lock.lock(lock_request(name, lease)).await);
         self.hear(words);
@@ -57,7 +57,7 @@ async fn outcome(waiting: JoinHandle<String>) -> String {
 /// Also checks the error messages, and that locking twice with one lease gives the same lock.
 #[tokio::test]
 async fn lock_creates_key_and_unlock_deletes_it() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         stage.lock("l", 5).await;
         for (id, ttl) in [(5, 100), (-3, 100), (0x1f, 100)] {
             stage.grant(id, ttl).await;
@@ -96,7 +96,7 @@ async fn lock_creates_key_and_unlock_deletes_it() {
 
 #[tokio::test]
 async fn lock_is_granted_in_arrival_order() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         for lease in [5, 6, 7] {
             stage.grant(lease, 100).await;
         }
@@ -128,7 +128,7 @@ async fn lock_is_granted_in_arrival_order() {
 
 #[tokio::test]
 async fn lock_fails_if_lease_ends_while_waiting() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         stage.grant(5, 100).await;
         stage.grant(6, 100).await;
         stage.lock("l", 5).await;
@@ -154,7 +154,7 @@ async fn lock_fails_if_lease_ends_while_waiting() {
 /// The deletion creates a revision, and other clients keep waiting.
 #[tokio::test]
 async fn disconnected_waiter_key_is_deleted() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         for lease in [5, 6, 7] {
             stage.grant(lease, 100).await;
         }
@@ -184,7 +184,7 @@ async fn disconnected_waiter_key_is_deleted() {
 #[tokio::test]
 async fn abandoned_key_is_deleted_after_overload() {
     let server = TestServer::new().await;
-    let mut stage = Stage::new(server.channel().await);
+    let mut stage = ScenarioContext::new(server.channel().await);
     for lease in [5, 6, 7] {
         stage.grant(lease, 9000).await;
     }
@@ -211,7 +211,7 @@ async fn abandoned_key_is_deleted_after_overload() {
 /// The lease has a TTL of 60 s, and its ID is part of the key.
 #[tokio::test]
 async fn lock_without_lease_grants_one() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         let answer = stage.lock.lock(lock_request("l", 0)).await;
         let key = text(&answer.expect("the lock is free").into_inner().key);
         let id = key.strip_prefix("l/").expect("the name is in the key");
@@ -232,7 +232,7 @@ async fn implicit_lease_is_renewed_while_waiting() {
     use almadia_command::LeaseId;
     use almadia_etcd::{Backend, LeaseBackend};
     let server = TestServer::new().await;
-    let mut stage = Stage::new(server.channel().await);
+    let mut stage = ScenarioContext::new(server.channel().await);
     stage.grant(5, 9000).await;
     stage.lock("l", 5).await;
     let campaign = almadia_etcd::proto::v3electionpb::CampaignRequest {
@@ -291,7 +291,7 @@ async fn implicit_lease_is_renewed_while_waiting() {
 /// Keys outside the lock's prefix are ignored.
 #[tokio::test]
 async fn lock_queue_is_shared_with_client_side_recipe() {
-    let scenario = async |stage: &mut Stage| {
+    let scenario = async |stage: &mut ScenarioContext| {
         stage.grant(5, 100).await;
         stage.put("l/somebody", 0).await;
         stage.put("l", 0).await;

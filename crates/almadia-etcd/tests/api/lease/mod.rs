@@ -24,7 +24,7 @@ use tonic::{Response, Status};
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The clients for one server, and the recorded responses.
-struct Stage {
+struct ScenarioContext {
     kv: KvClient<Channel>,
     lease: LeaseClient<Channel>,
     lock: LockClient<Channel>,
@@ -32,7 +32,7 @@ struct Stage {
     heard: Vec<String>,
 }
 
-impl Stage {
+impl ScenarioContext {
     fn new(channel: Channel) -> Self {
         Self {
             kv: KvClient::new(channel.clone()),
@@ -131,23 +131,23 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Runs a scenario against Almadia, and against etcd if available.
-async fn play(test: &str, scenario: impl AsyncFn(&mut Stage), expected: &[&str]) {
+async fn play(test: &str, scenario: impl AsyncFn(&mut ScenarioContext), expected: &[&str]) {
     let server = TestServer::new().await;
-    let mut ours = Stage::new(server.channel().await);
+    let mut ours = ScenarioContext::new(server.channel().await);
     scenario(&mut ours).await;
     assert_eq!(ours.heard, expected, "left is this edge's");
     let Some(program) = etcd_or_skip(test) else { return };
     let etcd = Etcd::start(&program).await;
     drop(etcd.connect().await);
-    let mut theirs = Stage::new(crate::server::connect(&etcd.url).await);
+    let mut theirs = ScenarioContext::new(crate::server::connect(&etcd.url).await);
     scenario(&mut theirs).await;
     assert_eq!(theirs.heard, expected, "left is etcd's");
 }
 
 /// A request stream that the test feeds.
-struct Requests<T>(mpsc::Receiver<T>);
+struct TestRequestStream<T>(mpsc::Receiver<T>);
 
-impl<T> Stream for Requests<T> {
+impl<T> Stream for TestRequestStream<T> {
     type Item = T;
 
     fn poll_next(

@@ -50,9 +50,9 @@ fn random_request(rng: &mut TestRng) -> Bytes {
     bytes.freeze()
 }
 
-struct Lines(std::vec::IntoIter<Bytes>);
+struct RawRequestStream(std::vec::IntoIter<Bytes>);
 
-impl Stream for Lines {
+impl Stream for RawRequestStream {
     type Item = Bytes;
 
     fn poll_next(
@@ -74,8 +74,8 @@ async fn malformed_requests_do_not_affect_other_clients() {
         let mut client = Grpc::new(channel.clone());
         client.ready().await.expect("the connection lives");
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
-        let request = Request::new(Lines(lines.into_iter()));
-        let answers = client.streaming(request, path, crate::raw::Raw).await;
+        let request = Request::new(RawRequestStream(lines.into_iter()));
+        let answers = client.streaming(request, path, crate::raw::RawCodec).await;
         let at = server.put(&format!("{round}"), "v").await;
         if round % 10 == 9 {
             server.compact(at - 3).await;

@@ -6,12 +6,12 @@
 use super::*;
 use crate::reference_etcd::{self, Etcd};
 use crate::server::kv_client;
-use Step::{Compact, Delete, Hear, Txn};
+use ScenarioStep::{Compact, Delete, Hear, Txn};
 use pb::kv_client::KvClient;
 
 /// One step of a scenario.
 #[derive(Clone, Debug)]
-pub(super) enum Step {
+pub(super) enum ScenarioStep {
     /// Sends a request on the watch stream.
     Ask(RequestUnion),
     Put(&'static str, String),
@@ -23,29 +23,29 @@ pub(super) enum Step {
     Hear(usize),
 }
 
-fn create(request: pb::WatchCreateRequest) -> Step {
-    Step::Ask(RequestUnion::CreateRequest(request))
+fn create(request: pb::WatchCreateRequest) -> ScenarioStep {
+    ScenarioStep::Ask(RequestUnion::CreateRequest(request))
 }
 
-fn cancel(watch_id: i64) -> Step {
-    Step::Ask(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }))
+fn cancel(watch_id: i64) -> ScenarioStep {
+    ScenarioStep::Ask(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }))
 }
 
-fn progress() -> Step {
-    Step::Ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))
+fn progress() -> ScenarioStep {
+    ScenarioStep::Ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))
 }
 
-fn put(key: &'static str, value: &str) -> Step {
-    Step::Put(key, value.to_owned())
+fn put(key: &'static str, value: &str) -> ScenarioStep {
+    ScenarioStep::Put(key, value.to_owned())
 }
 
 /// A server under test and a watch stream to it.
-pub(super) struct Side {
+pub(super) struct WatchServerUnderTest {
     kv: KvClient<Channel>,
     client: Client,
 }
 
-impl Side {
+impl WatchServerUnderTest {
     pub(super) async fn open(channel: Channel) -> Self {
         Self {
             kv: kv_client(channel.clone()),
@@ -54,12 +54,12 @@ impl Side {
     }
 
     /// Runs a scenario; returns every response on the stream, including those that come after the last step.
-    pub(super) async fn run(&mut self, course: &[Step]) -> Vec<pb::WatchResponse> {
+    pub(super) async fn run(&mut self, course: &[ScenarioStep]) -> Vec<pb::WatchResponse> {
         let mut heard = Vec::new();
         for step in course {
             match step.clone() {
-                Step::Ask(union) => self.client.send(union).await,
-                Step::Hear(count) => {
+                ScenarioStep::Ask(union) => self.client.send(union).await,
+                ScenarioStep::Hear(count) => {
                     let start = heard.len();
                     for _ in 0..count {
                         heard.push(bare(self.client.next().await));
@@ -78,7 +78,7 @@ impl Side {
         heard
     }
 
-    async fn write(&mut self, step: Step) {
+    async fn write(&mut self, step: ScenarioStep) {
         let put = |key: &str, value: String| pb::PutRequest {
             key: key.to_owned().into(),
             value: value.into(),
@@ -90,18 +90,18 @@ impl Side {
             ..Default::default()
         };
         match step {
-            Step::Put(key, value) => drop(self.kv.put(put(key, value)).await.expect("well formed")),
-            Step::Delete(key, end) => {
+            ScenarioStep::Put(key, value) => drop(self.kv.put(put(key, value)).await.expect("well formed")),
+            ScenarioStep::Delete(key, end) => {
                 drop(self.kv.delete_range(delete(key, end)).await.expect("well formed"));
             }
-            Step::Compact(revision) => {
+            ScenarioStep::Compact(revision) => {
                 let request = pb::CompactionRequest {
                     revision,
                     physical: true,
                 };
                 self.kv.compact(request).await.expect("the revision is there");
             }
-            Step::Txn(one, other, gone) => {
+            ScenarioStep::Txn(one, other, gone) => {
                 use pb::request_op::Request;
                 let operations = [
                     Request::RequestPut(put(one, "t".to_owned())),
@@ -117,7 +117,7 @@ impl Side {
                 };
                 self.kv.txn(request).await.expect("well formed");
             }
-            Step::Ask(_) | Step::Hear(_) => unreachable!("these are for the stream"),
+            ScenarioStep::Ask(_) | ScenarioStep::Hear(_) => unreachable!("these are for the stream"),
         }
     }
 }
@@ -151,7 +151,7 @@ fn filtered(filters: &[i32], request: pb::WatchCreateRequest) -> pb::WatchCreate
 }
 
 /// A named scenario.
-type WatchScenario = (&'static str, Vec<Step>);
+type WatchScenario = (&'static str, Vec<ScenarioStep>);
 
 fn live() -> WatchScenario {
     (
@@ -379,10 +379,10 @@ fn fragments() -> WatchScenario {
     (
         "fragments",
         vec![
-            Step::Put("a", large.clone()),
-            Step::Put("b", large.clone()),
-            Step::Put("c", large.clone()),
-            Step::Put("d", large),
+            ScenarioStep::Put("a", large.clone()),
+            ScenarioStep::Put("b", large.clone()),
+            ScenarioStep::Put("c", large.clone()),
+            ScenarioStep::Put("d", large),
             create(cut),
             Hear(1),
             Delete("a", "z"),
@@ -416,9 +416,9 @@ async fn watch_scenarios_match_etcd() {
     for (name, course) in courses() {
         let etcd = Etcd::start(&program).await;
         drop(etcd.connect().await);
-        let mut theirs = Side::open(crate::server::connect(&etcd.url).await).await;
+        let mut theirs = WatchServerUnderTest::open(crate::server::connect(&etcd.url).await).await;
         let server = TestServer::new().await;
-        let mut ours = Side::open(server.channel().await).await;
+        let mut ours = WatchServerUnderTest::open(server.channel().await).await;
         let (expected, found) = tokio::join!(theirs.run(&course), ours.run(&course));
         assert_eq!(found, expected, "{name}: left is ours, right is etcd's");
         println!("{name}: {} answers", found.len());

@@ -32,9 +32,9 @@ struct Client {
 }
 
 /// A request stream that the test feeds.
-struct Requests(mpsc::Receiver<pb::WatchRequest>);
+struct WatchRequestStream(mpsc::Receiver<pb::WatchRequest>);
 
-impl Stream for Requests {
+impl Stream for WatchRequestStream {
     type Item = pb::WatchRequest;
 
     fn poll_next(
@@ -71,7 +71,7 @@ impl Client {
         queue: mpsc::Receiver<pb::WatchRequest>,
     ) -> Result<Self, Status> {
         let mut client = WatchClient::new(channel.clone()).max_decoding_message_size(1 << 30);
-        let mut request = Request::new(Requests(queue));
+        let mut request = Request::new(WatchRequestStream(queue));
         if hasleader {
             let yes = "true".parse().expect("it is metadata");
             request.metadata_mut().insert("hasleader", yes);

@@ -3,7 +3,7 @@
 //! Each watch must receive the same events from both. Runs when `ALMADIA_ETCD_BIN` names an etcd binary;
 //! `ALMADIA_ETCD_SEED` sets the first seed.
 
-use super::like_etcd::{Side, Step, bare};
+use super::like_etcd::{ScenarioStep, WatchServerUnderTest, bare};
 use super::*;
 use crate::reference_etcd::{Etcd, etcd_or_skip, number_from_environment};
 use almadia_etcd::Backend;
@@ -48,14 +48,14 @@ fn by_watch(answers: Vec<pb::WatchResponse>) -> BTreeMap<i64, ReceivedEvents> {
     heard
 }
 
-fn draw_writes(random: &mut TestRng) -> Vec<Step> {
+fn draw_writes(random: &mut TestRng) -> Vec<ScenarioStep> {
     let value = random.below(1000).to_string();
     (0..random.below(5))
         .map(|_| match random.below(8) {
-            0..5 => Step::Put(random.pick(&KEYS), value.clone()),
-            5 => Step::Delete(random.pick(&KEYS), ""),
-            6 => Step::Delete("a", "c"),
-            _ => Step::Txn("a", "d", "b"),
+            0..5 => ScenarioStep::Put(random.pick(&KEYS), value.clone()),
+            5 => ScenarioStep::Delete(random.pick(&KEYS), ""),
+            6 => ScenarioStep::Delete("a", "c"),
+            _ => ScenarioStep::Txn("a", "d", "b"),
         })
         .collect()
 }
@@ -91,9 +91,9 @@ fn draw_question(random: &mut TestRng, revision: i64) -> RequestUnion {
 async fn course(program: &str, seed: u64) {
     let etcd = Etcd::start(program).await;
     drop(etcd.connect().await);
-    let mut theirs = Side::open(crate::server::connect(&etcd.url).await).await;
+    let mut theirs = WatchServerUnderTest::open(crate::server::connect(&etcd.url).await).await;
     let server = TestServer::new().await;
-    let mut ours = Side::open(server.channel().await).await;
+    let mut ours = WatchServerUnderTest::open(server.channel().await).await;
     let mut random = TestRng::new(seed);
     let (mut compacted, mut events) = (0, 0);
     for round in 0..ROUNDS {
@@ -101,10 +101,10 @@ async fn course(program: &str, seed: u64) {
         let mut writes = draw_writes(&mut random);
         if random.one_in(6) && revision > compacted + 1 {
             compacted += 1 + random.below((revision - compacted) as u64) as i64;
-            writes.insert(0, Step::Compact(compacted));
+            writes.insert(0, ScenarioStep::Compact(compacted));
         }
         // A round ends when no event is left: both sides have sent everything written before the request.
-        let question = vec![Step::Ask(draw_question(&mut random, revision))];
+        let question = vec![ScenarioStep::Ask(draw_question(&mut random, revision))];
         for steps in [writes, question] {
             let (expected, found) = tokio::join!(theirs.run(&steps), ours.run(&steps));
             let (expected, found) = (by_watch(expected), by_watch(found));

@@ -3,7 +3,8 @@
 use super::*;
 use crate::wire::connections::{metric, metrics};
 use almadia_test_server::http2::{
-    DATA, END_HEADERS, END_STREAM, HEADERS, PING, Wire, frame, header_block, packed, payload, request,
+    DATA, END_HEADERS, END_STREAM, HEADERS, PING, RawHttp2Connection, frame, header_block, packed, payload,
+    request,
 };
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -63,7 +64,7 @@ async fn non_utf8_client_api_version_is_rejected() {
 #[tokio::test]
 async fn pings_are_acknowledged_without_limit() {
     let server = TestServer::new().await;
-    let mut wire = Wire::open(server.address).await;
+    let mut wire = RawHttp2Connection::open(server.address).await;
     for number in 0..200u64 {
         wire.say(&frame(PING, 0, 0, &number.to_be_bytes())).await;
         let answer = wire.hear_kind(PING).await.expect("the connection is kept");
@@ -91,7 +92,7 @@ async fn unusual_authorities_are_accepted() {
         b"/tmp/almadia.sock",
         b"",
     ] {
-        let mut wire = Wire::open(server.address).await;
+        let mut wire = RawHttp2Connection::open(server.address).await;
         let block = header_block(PUT, authority, &[]);
         let key = format!("from {}", String::from_utf8_lossy(authority));
         wire.say(&request(1, &block, &payload(&put_request(&key, "v"))))
@@ -127,7 +128,7 @@ async fn multi_host_authority_never_matches_whitelist() {
         block.push(u8::try_from(authority.len()).expect("short"));
         block.extend(authority.as_bytes());
         block.extend(b"\x0f\x17\x01a");
-        let mut wire = Wire::open(server.address).await;
+        let mut wire = RawHttp2Connection::open(server.address).await;
         wire.say(&frame(HEADERS, END_HEADERS | END_STREAM, 1, &block))
             .await;
         let body = wire.hear_kind(DATA).await.expect("it is answered").payload;
@@ -141,7 +142,7 @@ async fn multi_host_authority_never_matches_whitelist() {
 #[tokio::test]
 async fn gzip_requests_are_accepted() {
     let mut server = TestServer::new().await;
-    let mut wire = Wire::open(server.address).await;
+    let mut wire = RawHttp2Connection::open(server.address).await;
     let block = header_block(PUT, b"localhost", &[("grpc-encoding", b"gzip")]);
     let put = put_request("k", &"v".repeat(100_000));
     wire.say(&request(1, &block, &packed(1, &zipped(&put.encode_to_vec()))))
@@ -159,7 +160,7 @@ async fn gzip_requests_are_accepted() {
 #[tokio::test]
 async fn decompression_is_bounded() {
     let server = TestServer::new().await;
-    let mut wire = Wire::open(server.address).await;
+    let mut wire = RawHttp2Connection::open(server.address).await;
     let block = header_block(PUT, b"localhost", &[("grpc-encoding", b"gzip")]);
     let bomb = zipped(&vec![0; 64 << 20]);
     assert!(bomb.len() < 100 << 10);

@@ -6,8 +6,8 @@ use super::*;
 use almadia_etcd::{Config, Limits};
 use almadia_test_server::BackendFaults;
 use almadia_test_server::http2::{
-    ACK, DATA, END_HEADERS, END_STREAM, GO_AWAY, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE, Wire,
-    frame, header_block, hear, payload, request,
+    ACK, DATA, END_HEADERS, END_STREAM, GO_AWAY, HEADERS, PING, RST_STREAM, RawHttp2Connection, SETTINGS,
+    WINDOW_UPDATE, frame, header_block, hear, payload, request,
 };
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -63,8 +63,8 @@ pub async fn metric(server: &TestServer, name: &str) -> f64 {
 #[tokio::test]
 async fn silent_and_slow_connections_are_closed() {
     let mut server = server(impatient()).await;
-    let mut silent = Wire::silent(server.address).await;
-    let mut half_a_preface = Wire::silent(server.address).await;
+    let mut silent = RawHttp2Connection::silent(server.address).await;
+    let mut half_a_preface = RawHttp2Connection::silent(server.address).await;
     half_a_preface.say(b"PRI * HTTP/2.0\r\n").await;
     let slow = TcpStream::connect(server.address)
         .await
@@ -116,7 +116,7 @@ async fn http1_connection_may_idle_between_requests() {
 #[tokio::test]
 async fn incomplete_message_times_out() {
     let mut server = server(impatient()).await;
-    let mut wire = Wire::open(server.address).await;
+    let mut wire = RawHttp2Connection::open(server.address).await;
     let block = header_block(PUT, b"localhost", &[]);
     let whole = payload(&put_request("k", &"v".repeat(1000)));
     wire.say(&frame(HEADERS, END_HEADERS, 1, &block)).await;
@@ -137,8 +137,8 @@ async fn idle_connection_is_closed_unless_it_has_watch() {
         ..impatient()
     };
     let mut server = server(limits).await;
-    let mut idle = Wire::open(server.address).await;
-    let mut watching = Wire::open(server.address).await;
+    let mut idle = RawHttp2Connection::open(server.address).await;
+    let mut watching = RawHttp2Connection::open(server.address).await;
     watch(&mut watching).await;
     assert!(idle.hear_kind(GO_AWAY).await.is_some());
     idle.hear_end().await;
@@ -159,7 +159,7 @@ fn create_watch() -> pb::WatchRequest {
 }
 
 /// Creates a watch on "k" with the first stream of a connection.
-async fn watch(wire: &mut Wire) {
+async fn watch(wire: &mut RawHttp2Connection) {
     let block = header_block("/etcdserverpb.Watch/Watch", b"localhost", &[]);
     wire.say(&frame(HEADERS, END_HEADERS, 1, &block)).await;
     wire.say(&frame(DATA, 0, 1, &payload(&create_watch()))).await;
@@ -177,7 +177,10 @@ async fn keepalive_timeout_closes_connection_and_watch() {
         ..Config::default()
     })
     .await;
-    let (mut gone, mut alive) = (Wire::open(server.address).await, Wire::open(server.address).await);
+    let (mut gone, mut alive) = (
+        RawHttp2Connection::open(server.address).await,
+        RawHttp2Connection::open(server.address).await,
+    );
     watch(&mut gone).await;
     watch(&mut alive).await;
     assert_eq!(metric(&server, WATCHES).await, 2.0);
@@ -220,7 +223,7 @@ async fn connection_over_limit_evicts_idle_one() {
     let mut server = server(limits).await;
     let mut idle = Vec::new();
     for _ in 0..10 {
-        let mut wire = Wire::open(server.address).await;
+        let mut wire = RawHttp2Connection::open(server.address).await;
         wire.hear_kind(SETTINGS).await.expect("it is accepted");
         idle.push(wire);
     }
@@ -234,7 +237,7 @@ async fn connection_over_limit_evicts_idle_one() {
 #[tokio::test]
 async fn server_advertises_max_concurrent_streams() {
     let server = TestServer::new().await;
-    let mut wire = Wire::open(server.address).await;
+    let mut wire = RawHttp2Connection::open(server.address).await;
     let settings = wire.hear_kind(SETTINGS).await.expect("the server greets");
     let streams = settings.payload.chunks(6).find(|setting| setting[..2] == [0, 3]);
     assert_eq!(streams.expect("it says so")[2..], 100_000u32.to_be_bytes());
@@ -245,7 +248,7 @@ async fn server_advertises_max_concurrent_streams() {
 async fn connection_supports_ten_thousand_watch_streams() {
     const STREAMS: u32 = 10_000;
     let mut server = TestServer::new().await;
-    let wire = Wire::settled(server.address).await;
+    let wire = RawHttp2Connection::settled(server.address).await;
     let (mut read, mut write) = wire.0.into_split();
     let asking = tokio::spawn(async move {
         let create = payload(&create_watch());
@@ -294,7 +297,7 @@ async fn stream_over_limit_is_refused() {
     server.backend.set_faults(stuck);
     let block = header_block("/etcdserverpb.KV/Range", b"localhost", &[]);
     let ask = |number: u32| request(2 * number + 1, &block, &payload(&get_request("k")));
-    let mut wire = Wire::settled(server.address).await;
+    let mut wire = RawHttp2Connection::settled(server.address).await;
     for number in 0..STREAMS_MAX {
         wire.say(&ask(number)).await;
     }
@@ -319,7 +322,7 @@ async fn stream_over_limit_is_refused() {
 async fn flow_control_windows_follow_message_size() {
     let server = TestServer::new().await;
     let message_bytes = Config::default().message_bytes_max() as u32;
-    let mut wire = Wire::open(server.address).await;
+    let mut wire = RawHttp2Connection::open(server.address).await;
     let settings = wire.hear_kind(SETTINGS).await.expect("the server greets");
     let window = settings.payload.chunks(6).find(|setting| setting[..2] == [0, 4]);
     assert_eq!(window.expect("it says so")[2..], message_bytes.to_be_bytes());
@@ -351,12 +354,15 @@ async fn request_limit_applies_across_connections() {
         ..Limits::default()
     })
     .await;
-    let mut watching = [Wire::open(server.address).await, Wire::open(server.address).await];
+    let mut watching = [
+        RawHttp2Connection::open(server.address).await,
+        RawHttp2Connection::open(server.address).await,
+    ];
     for wire in &mut watching {
         watch(wire).await;
     }
     server.must_put("k", "v").await;
-    let mut third = Wire::open(server.address).await;
+    let mut third = RawHttp2Connection::open(server.address).await;
     watch(&mut third).await;
     assert_eq!(
         refusal(server.kv.put(put_request("k", "v")).await),
@@ -377,7 +383,10 @@ async fn in_flight_requests_are_counted() {
     });
     let block = header_block("/etcdserverpb.KV/Range", b"localhost", &[]);
     let ask = |stream| request(stream, &block, &payload(&get_request("k")));
-    let (mut one, mut other) = (Wire::open(server.address).await, Wire::open(server.address).await);
+    let (mut one, mut other) = (
+        RawHttp2Connection::open(server.address).await,
+        RawHttp2Connection::open(server.address).await,
+    );
     for stream in [1, 3, 5] {
         one.say(&ask(stream)).await;
     }
@@ -398,7 +407,7 @@ const GIVEN_UP_AT_ONCE: u32 = 9;
 const CANCELLED: &str = "almadia_client_connections_ended_total{reason=\"cancelled\"}";
 
 /// Starts a read, and cancels it once it is in flight; returns true while the connection is open.
-async fn give_up(server: &TestServer, wire: &mut Wire, stream: u32) -> bool {
+async fn give_up(server: &TestServer, wire: &mut RawHttp2Connection, stream: u32) -> bool {
     let block = header_block("/etcdserverpb.KV/Range", b"localhost", &[]);
     wire.say(&request(stream, &block, &payload(&get_request("k"))))
         .await;
@@ -415,7 +424,7 @@ async fn give_up(server: &TestServer, wire: &mut Wire, stream: u32) -> bool {
 async fn burst_of_cancellations_does_not_affect_other_requests() {
     const TOGETHER: u32 = 1_500;
     let server = TestServer::new().await;
-    let mut wire = Wire::settled(server.address).await;
+    let mut wire = RawHttp2Connection::settled(server.address).await;
     watch(&mut wire).await;
     let set_stuck = |stuck| {
         server.backend.set_faults(BackendFaults {
@@ -458,7 +467,7 @@ async fn cancellations_of_started_requests_are_rate_limited() {
         ..BackendFaults::default()
     });
     let began = std::time::Instant::now();
-    let mut wire = Wire::settled(server.address).await;
+    let mut wire = RawHttp2Connection::settled(server.address).await;
     let mut streams = (1..).step_by(2);
     let mut next = || streams.next().expect("there are many");
     for _ in 0..GIVEN_UP_PER_SECOND + GIVEN_UP_AT_ONCE {
@@ -491,7 +500,7 @@ async fn rapid_reset_closes_only_offending_connection() {
         ..Limits::default()
     };
     let mut server = server(limits).await;
-    let wire = Wire::open(server.address).await;
+    let wire = RawHttp2Connection::open(server.address).await;
     let block = header_block("/etcdserverpb.KV/Range", b"localhost", &[]);
     let (mut read, mut write) = wire.0.into_split();
     let flood = tokio::spawn(async move {
@@ -517,7 +526,7 @@ const STATUS_431: [u8; 5] = [0x48, 0x83, 0x69, 0x90, 0xff];
 #[tokio::test]
 async fn oversized_headers_are_rejected() {
     let mut server = TestServer::new().await;
-    let mut wire = Wire::open(server.address).await;
+    let mut wire = RawHttp2Connection::open(server.address).await;
     let value = [b'x'; 100];
     let many: Vec<(&str, &[u8])> = (0..2000).map(|_| ("name", &value[..])).collect();
     let block = header_block(PUT, b"localhost", &many);

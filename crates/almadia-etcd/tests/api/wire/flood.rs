@@ -1,7 +1,9 @@
 //! Tests a raw client that sends many requests and never reads, unlike any client library.
 
 use super::*;
-use almadia_test_server::http2::{DATA, END_STREAM, HEADERS, Wire, greeting, header_block, payload, request};
+use almadia_test_server::http2::{
+    DATA, END_STREAM, HEADERS, RawHttp2Connection, greeting, header_block, payload, request,
+};
 use prost::Message;
 use std::collections::BTreeMap;
 
@@ -16,7 +18,7 @@ fn greeting_and_requests(message: &pb::RangeRequest, streams: &[u32]) -> Vec<u8>
 }
 
 /// Reads until every stream has ended; returns the bytes of data on each.
-async fn read_all(wire: &mut Wire, streams: usize) -> BTreeMap<u32, usize> {
+async fn read_all(wire: &mut RawHttp2Connection, streams: usize) -> BTreeMap<u32, usize> {
     let (mut received, mut ended) = (BTreeMap::new(), 0);
     while ended < streams {
         let frame = wire.hear().await.expect("the server keeps the connection");
@@ -42,7 +44,7 @@ async fn stalled_client_blocks_no_others_and_loses_no_data() {
         };
         server.kv.put(request).await.expect("a megabyte is allowed");
     }
-    let mut flooder = Wire::silent(server.address).await;
+    let mut flooder = RawHttp2Connection::silent(server.address).await;
     let streams = [1, 3, 5];
     let asked = greeting_and_requests(&range_request("big/", "big0"), &streams);
     flooder.say(&asked).await;

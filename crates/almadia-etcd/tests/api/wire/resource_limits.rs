@@ -10,7 +10,7 @@ use almadia_etcd::proto::etcdserverpb::lease_client::LeaseClient;
 use almadia_etcd::proto::etcdserverpb::watch_client::WatchClient;
 use almadia_etcd::{Config, Limits};
 use almadia_test_server::http2::{
-    self, DATA, END_HEADERS, HEADERS, Wire, frame, header_block, payload, post_block,
+    self, DATA, END_HEADERS, HEADERS, RawHttp2Connection, frame, header_block, payload, post_block,
 };
 use std::ops::RangeBounds;
 use std::time::Duration;
@@ -229,7 +229,7 @@ async fn failed_logins_are_rate_limited() {
 }
 
 /// Sends `count` incomplete large messages on one connection.
-async fn unfinished(wire: &mut Wire, count: u32, bytes: usize) {
+async fn unfinished(wire: &mut RawHttp2Connection, count: u32, bytes: usize) {
     let block = header_block("/etcdserverpb.KV/Put", b"localhost", &[]);
     let message = payload(&put_request("k", &"v".repeat(1_500_000)));
     for number in 0..count {
@@ -248,7 +248,7 @@ async fn partial_messages_share_memory_limit() {
         ..Limits::default()
     };
     let (mut server, _channel) = server(limits).await;
-    let mut wire = Wire::settled(server.address).await;
+    let mut wire = RawHttp2Connection::settled(server.address).await;
     unfinished(&mut wire, 4, 1_000_000).await;
     wire.hear_kind(HEADERS).await.expect("one of them is refused");
     assert!(metric(&server, "almadia_unfinished_messages_refused_total").await >= 1.0);
@@ -265,14 +265,14 @@ async fn unauthenticated_clients_have_lower_buffer_limit() {
     config.auth.bcrypt_cost = 4;
     let server = TestServer::with(config).await;
     let channel = server.channel().await;
-    let mut known = Wire::settled(server.address).await;
+    let mut known = RawHttp2Connection::settled(server.address).await;
     unfinished(&mut known, 3, 1_000_000).await;
     enable_auth(&channel).await;
     assert_eq!(
         metric(&server, "almadia_unfinished_messages_refused_total").await,
         0.0
     );
-    let mut stranger = Wire::settled(server.address).await;
+    let mut stranger = RawHttp2Connection::settled(server.address).await;
     unfinished(&mut stranger, 3, 1_000_000).await;
     stranger.hear_kind(HEADERS).await.expect("the third is refused");
     assert_eq!(
@@ -367,7 +367,7 @@ async fn writes_with_large_responses_wait_for_memory() {
         ..delete_request(key, range_end)
     };
     // More than the sockets hold, and the client reads nothing.
-    let mut wire = Wire::open(server.address).await;
+    let mut wire = RawHttp2Connection::open(server.address).await;
     let block = header_block("/etcdserverpb.KV/Txn", b"localhost", &[]);
     let first = txn_request(vec![put_op("one", "1"), reads()], vec![]);
     wire.say(&http2::request(1, &block, &payload(&first))).await;
@@ -409,7 +409,7 @@ async fn unread_response_is_dropped() {
         let puts = (0..100).map(|key| put_op(&format!("many/{:06}", hundred * 100 + key), &"v".repeat(500)));
         server.must_txn(txn_request(puts.collect(), vec![])).await;
     }
-    let mut wire = Wire::open(server.address).await;
+    let mut wire = RawHttp2Connection::open(server.address).await;
     let block = header_block("/etcdserverpb.KV/Range", b"localhost", &[]);
     // Ten megabytes each: more than the sockets hold.
     for stream in [1, 3, 5, 7] {
@@ -451,7 +451,7 @@ async fn large_json_lines_wait_for_memory() {
     server.must_put("short", "v").await;
     let watch = |key| format!(r#"{{"create_request":{{"key":"{key}","start_revision":1}}}}"#);
     let (long, short) = (watch("bG9uZw=="), watch("c2hvcnQ="));
-    let mut wire = Wire::narrow(server.address).await;
+    let mut wire = RawHttp2Connection::narrow(server.address).await;
     let block = post_block("/v3/watch", b"localhost");
     for stream in [1, 3] {
         wire.say(&http2::request(stream, &block, long.as_bytes())).await;
@@ -516,7 +516,7 @@ async fn long_lease_lists_wait_for_memory() {
             payload(&pb::LeaseLeasesRequest {}),
         ),
     ] {
-        let mut wire = Wire::narrow(server.address).await;
+        let mut wire = RawHttp2Connection::narrow(server.address).await;
         let block = header_block(path, b"localhost", &[]);
         wire.say(&http2::request(1, &block, &payload)).await;
         reaches(&server, "almadia_large_answers", 1.0..).await;

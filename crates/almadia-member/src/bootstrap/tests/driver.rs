@@ -3,7 +3,7 @@
 use super::*;
 use crate::bootstrap::{BootstrapError, BootstrapOptions, BootstrapService, FOUNDING_FILE};
 use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
-use almadia_disk::{Disk, Failure, Fault, Loss, MemDisk, Operation};
+use almadia_disk::{Disk, Failure, Fault, MemDisk, Operation, PowerLossMode};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
@@ -91,7 +91,7 @@ async fn three_members_bootstrap_one_cluster() {
     for (disk, identity) in disks.iter().zip(&identities) {
         let promises = disk.list("").unwrap().iter().any(|name| name == FOUNDING_FILE);
         assert!(!promises, "they mean nothing any more");
-        disk.power_loss(Loss::DropUnsynced);
+        disk.power_loss(PowerLossMode::DropUnsynced);
         assert_eq!(
             Identity::load(disk).unwrap().as_ref(),
             Some(identity),

@@ -1,37 +1,37 @@
 //! Tests the bootstrap model with random schedules and known rare ones.
 
-use super::world::{Event, ModelConfig, PlantedBug, World};
+use super::world::{BootstrapModel, ModelConfig, PlantedBug, ScheduleEvent};
 use almadia_identity::Identity;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestCaseError, TestError, TestRunner};
 
 /// Generates a random event, biased towards the first member because it creates the cluster and sends the offers.
-fn any_event() -> impl Strategy<Value = Event> {
+fn any_event() -> impl Strategy<Value = ScheduleEvent> {
     let member = || prop_oneof![2 => Just(0usize), 3 => 0usize..60];
     let any = any::<usize>();
     prop_oneof![
-        2 => member().prop_map(Event::Start),
-        1 => member().prop_map(Event::Crash),
-        1 => member().prop_map(Event::Wipe),
-        3 => member().prop_map(Event::Renew),
-        2 => (member(), member()).prop_map(|(from, to)| Event::Converse(from, to)),
-        6 => Just(Event::ConverseAll),
-        6 => (member(), member()).prop_map(|(from, to)| Event::Ask(from, to)),
-        12 => any.prop_map(Event::Deliver),
-        1 => any.prop_map(Event::Break),
-        4 => member().prop_map(Event::Decide),
-        2 => member().prop_map(Event::Found),
-        1 => member().prop_map(Event::DecideAndCrash),
+        2 => member().prop_map(ScheduleEvent::Start),
+        1 => member().prop_map(ScheduleEvent::Crash),
+        1 => member().prop_map(ScheduleEvent::Wipe),
+        3 => member().prop_map(ScheduleEvent::Renew),
+        2 => (member(), member()).prop_map(|(from, to)| ScheduleEvent::Converse(from, to)),
+        6 => Just(ScheduleEvent::ConverseAll),
+        6 => (member(), member()).prop_map(|(from, to)| ScheduleEvent::Ask(from, to)),
+        12 => any.prop_map(ScheduleEvent::Deliver),
+        1 => any.prop_map(ScheduleEvent::Break),
+        4 => member().prop_map(ScheduleEvent::Decide),
+        2 => member().prop_map(ScheduleEvent::Found),
+        1 => member().prop_map(ScheduleEvent::DecideAndCrash),
     ]
 }
 
-fn any_schedule() -> impl Strategy<Value = (usize, Vec<Event>)> {
+fn any_schedule() -> impl Strategy<Value = (usize, Vec<ScheduleEvent>)> {
     (1usize..=5, proptest::collection::vec(any_event(), 0..100))
 }
 
 /// Starts the first `begins_with` members, applies `events`, and returns the resulting model.
-fn after(manner: ModelConfig, count: usize, events: &[Event], begins_with: usize) -> World {
-    let mut world = World::new(count, manner);
+fn after(manner: ModelConfig, count: usize, events: &[ScheduleEvent], begins_with: usize) -> BootstrapModel {
+    let mut world = BootstrapModel::new(count, manner);
     for member in 0..begins_with.min(count) {
         world.start(member);
     }
@@ -54,8 +54,8 @@ fn some(count: usize, from: usize) -> Vec<usize> {
 /// instance IDs ([`super::WaitReason::View`]), this schedule creates two clusters.
 #[test]
 fn delayed_offer_does_not_create_second_cluster() {
-    use Event::{Ask, Converse, ConverseAll, Deliver, Found, Renew, Start};
-    let mut world = World::new(3, ModelConfig::default());
+    use ScheduleEvent::{Ask, Converse, ConverseAll, Deliver, Found, Renew, Start};
+    let mut world = BootstrapModel::new(3, ModelConfig::default());
     let found = [Start(0), Start(1), Start(2), ConverseAll, ConverseAll, Found(0)];
     let offer_underway = [Renew(1), Ask(1, 2), Deliver(0)];
     let wiped = [Renew(0), Renew(2), Converse(0, 1), Converse(0, 2), Found(0)];
@@ -71,7 +71,7 @@ fn delayed_offer_does_not_create_second_cluster() {
 /// proposer receives the responses. The proposer must not announce the cluster.
 #[test]
 fn abandoned_proposal_is_not_announced() {
-    use Event::{Converse, ConverseAll, Decide, Deliver, Found, Renew};
+    use ScheduleEvent::{Converse, ConverseAll, Decide, Deliver, Found, Renew};
     let accepted = [
         ConverseAll,
         Renew(0),
@@ -86,7 +86,7 @@ fn abandoned_proposal_is_not_announced() {
         by_majority: true,
         ..ModelConfig::default()
     };
-    let events: Vec<Event> = accepted.into_iter().chain(late).collect();
+    let events: Vec<ScheduleEvent> = accepted.into_iter().chain(late).collect();
     after(manner, 2, &events, 2).heal(&all(2));
 }
 
@@ -95,7 +95,7 @@ fn abandoned_proposal_is_not_announced() {
 /// of the other cluster.
 #[test]
 fn earlier_proposal_may_be_revived_after_disk_loss() {
-    use Event::{ConverseAll, Crash, Decide, Deliver, Found, Renew, Start};
+    use ScheduleEvent::{ConverseAll, Crash, Decide, Deliver, Found, Renew, Start};
     let accepted = [
         Crash(0),
         ConverseAll,

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// An event in a schedule. Indexes are taken modulo the number of members or frames.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Event {
+pub(super) enum ScheduleEvent {
     Start(usize),
     Crash(usize),
     Wipe(usize),
@@ -67,21 +67,21 @@ enum InFlightFrame {
     Question {
         ask: MembershipQuery,
         asking: PendingQuery,
-        from: Process,
-        to: Process,
+        from: MemberIncarnation,
+        to: MemberIncarnation,
     },
     Reply {
         answer: MembershipReply,
         offer: Option<InitialConfig>,
         asking: PendingQuery,
-        to: Process,
+        to: MemberIncarnation,
     },
-    Ballot(Message, ProposerLink),
+    Ballot(BallotMessage, ProposerLink),
 }
 
 /// A message in a ballot.
 #[derive(Clone)]
-enum Message {
+enum BallotMessage {
     Prepare(Prepare),
     Promise(Promise),
     Accept(Accepted),
@@ -92,36 +92,36 @@ enum Message {
 /// The connection between a proposer and an acceptor.
 #[derive(Clone)]
 struct ProposerLink {
-    proposer: Process,
-    acceptor: Process,
+    proposer: MemberIncarnation,
+    acceptor: MemberIncarnation,
     /// The acceptor's state when it received the prepare request.
     asking: Option<PendingQuery>,
 }
 
 /// One incarnation of a member.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Process {
+pub(super) struct MemberIncarnation {
     member: usize,
     run: u64,
 }
 
 #[derive(Default)]
-pub(super) struct Machine {
+pub(super) struct SimulatedMember {
     pub disk: Option<Identity>,
     pub promises: Acceptor,
     pub process: Option<BootstrapState>,
-    attempt: Option<Attempt>,
+    attempt: Option<BallotAttempt>,
     run: u64,
 }
 
-struct Attempt {
+struct BallotAttempt {
     proposer: Proposer,
     promised_by: Vec<(String, ProposerLink)>,
     has_accepted: bool,
 }
 
-pub(super) struct World {
-    pub machines: Vec<Machine>,
+pub(super) struct BootstrapModel {
+    pub machines: Vec<SimulatedMember>,
     manner: ModelConfig,
     underway: Vec<InFlightFrame>,
     /// Maps every assigned ID to its owner's member number and wipe count.
@@ -136,10 +136,10 @@ pub(super) struct World {
     served: Option<(ClusterId, BTreeMap<usize, u64>)>,
 }
 
-impl World {
+impl BootstrapModel {
     pub fn new(count: usize, manner: ModelConfig) -> Self {
         Self {
-            machines: (0..count).map(|_| Machine::default()).collect(),
+            machines: (0..count).map(|_| SimulatedMember::default()).collect(),
             manner,
             underway: Vec::new(),
             owners: BTreeMap::new(),
@@ -151,27 +151,27 @@ impl World {
         }
     }
 
-    pub fn happen(&mut self, event: Event) {
+    pub fn happen(&mut self, event: ScheduleEvent) {
         let count = self.machines.len();
         match event {
-            Event::Start(member) => self.start(member % count),
-            Event::Crash(member) => self.crash(member % count),
-            Event::Wipe(member) => self.wipe(member % count),
-            Event::Renew(member) => {
+            ScheduleEvent::Start(member) => self.start(member % count),
+            ScheduleEvent::Crash(member) => self.crash(member % count),
+            ScheduleEvent::Wipe(member) => self.wipe(member % count),
+            ScheduleEvent::Renew(member) => {
                 self.wipe(member % count);
                 self.start(member % count);
             }
-            Event::Converse(from, to) => self.converse(from % count, to % count),
-            Event::ConverseAll => self.converse_all(),
-            Event::Ask(from, to) => self.ask(from % count, to % count),
-            Event::Deliver(which) => self.deliver(which),
-            Event::Break(which) if !self.underway.is_empty() => {
+            ScheduleEvent::Converse(from, to) => self.converse(from % count, to % count),
+            ScheduleEvent::ConverseAll => self.converse_all(),
+            ScheduleEvent::Ask(from, to) => self.ask(from % count, to % count),
+            ScheduleEvent::Deliver(which) => self.deliver(which),
+            ScheduleEvent::Break(which) if !self.underway.is_empty() => {
                 self.underway.swap_remove(which % self.underway.len());
             }
-            Event::Break(_) => {}
-            Event::Decide(member) => self.decide(member % count),
-            Event::Found(member) => self.at_once(|world| world.decide(member % count)),
-            Event::DecideAndCrash(member) => {
+            ScheduleEvent::Break(_) => {}
+            ScheduleEvent::Decide(member) => self.decide(member % count),
+            ScheduleEvent::Found(member) => self.at_once(|world| world.decide(member % count)),
+            ScheduleEvent::DecideAndCrash(member) => {
                 self.decide(member % count);
                 self.crash(member % count);
             }
@@ -238,14 +238,14 @@ impl World {
         self.bootstrap_state(member).take_acceptor(promises);
     }
 
-    fn process(&self, member: usize) -> Process {
-        Process {
+    fn process(&self, member: usize) -> MemberIncarnation {
+        MemberIncarnation {
             member,
             run: self.machines[member].run,
         }
     }
 
-    fn running(&mut self, process: Process) -> Option<&mut BootstrapState> {
+    fn running(&mut self, process: MemberIncarnation) -> Option<&mut BootstrapState> {
         let machine = &mut self.machines[process.member];
         if machine.run == process.run {
             machine.process.as_mut()
@@ -293,7 +293,13 @@ impl World {
         }
     }
 
-    fn answer(&mut self, ask: &MembershipQuery, asking: PendingQuery, from: Process, to: Process) {
+    fn answer(
+        &mut self,
+        ask: &MembershipQuery,
+        asking: PendingQuery,
+        from: MemberIncarnation,
+        to: MemberIncarnation,
+    ) {
         let mistake = self.manner.mistake;
         let Some(answerer) = self.running(to) else { return };
         if let Some(bound) = answerer.bind(ask) {
@@ -317,7 +323,7 @@ impl World {
         mut answer: MembershipReply,
         offer: Option<InitialConfig>,
         asking: &PendingQuery,
-        to: Process,
+        to: MemberIncarnation,
     ) {
         answer.ballots &= !self.is_old(to.member);
         let Some(asker) = self.running(to) else { return };
@@ -338,7 +344,8 @@ impl World {
         let cluster = identity.cluster;
         self.bootstrap_state(member).take_identity(identity.clone());
         self.machines[member].disk = Some(identity);
-        let belongs = |machine: &Machine| machine.disk.as_ref().is_some_and(|disk| disk.cluster == cluster);
+        let belongs =
+            |machine: &SimulatedMember| machine.disk.as_ref().is_some_and(|disk| disk.cluster == cluster);
         let machines = self.machines.iter().zip(&self.wipes).enumerate();
         let belonging = machines.filter(|(_, (machine, _))| belongs(machine));
         let belonging: BTreeMap<usize, u64> = belonging.map(|(member, (_, lost))| (member, *lost)).collect();
@@ -394,7 +401,7 @@ impl World {
                 });
                 self.next_id = next;
                 self.keep(member, |kept| *kept = promises);
-                self.machines[member].attempt = Some(Attempt {
+                self.machines[member].attempt = Some(BallotAttempt {
                     proposer,
                     promised_by: Vec::new(),
                     has_accepted: false,
@@ -406,20 +413,20 @@ impl World {
                         acceptor: self.process(other),
                         asking: None,
                     };
-                    let prepare = Message::Prepare(prepare.clone());
+                    let prepare = BallotMessage::Prepare(prepare.clone());
                     self.underway.push(InFlightFrame::Ballot(prepare, way));
                 }
             }
         }
     }
 
-    fn vote(&mut self, message: Message, way: ProposerLink) {
+    fn vote(&mut self, message: BallotMessage, way: ProposerLink) {
         match message {
-            Message::Prepare(prepare) => self.promise(&prepare, way),
-            Message::Promise(promise) => self.hear_promise(promise, way),
-            Message::Accept(accepted) => self.accept(accepted, way),
-            Message::Accepted(accepted) => self.count(&accepted, &way),
-            Message::Fact(fact) => {
+            BallotMessage::Prepare(prepare) => self.promise(&prepare, way),
+            BallotMessage::Promise(promise) => self.hear_promise(promise, way),
+            BallotMessage::Accept(accepted) => self.accept(accepted, way),
+            BallotMessage::Accepted(accepted) => self.count(&accepted, &way),
+            BallotMessage::Fact(fact) => {
                 let acceptor = self.running(way.acceptor);
                 let Some(acceptor) = acceptor.filter(|one| one.stands_by(fact.ballot)) else {
                     return;
@@ -447,7 +454,7 @@ impl World {
             promise.accepted = None;
         }
         self.underway
-            .push(InFlightFrame::Ballot(Message::Promise(promise), way));
+            .push(InFlightFrame::Ballot(BallotMessage::Promise(promise), way));
     }
 
     fn hear_promise(&mut self, promise: Promise, way: ProposerLink) {
@@ -458,7 +465,7 @@ impl World {
         bootstrap_state.hear_promise(&name, &promise);
         let member = way.proposer.member;
         let is_last = self.underway.iter().all(|frame| {
-            !matches!(frame, InFlightFrame::Ballot(Message::Prepare(_) | Message::Promise(_), other) if other.proposer == way.proposer)
+            !matches!(frame, InFlightFrame::Ballot(BallotMessage::Prepare(_) | BallotMessage::Promise(_), other) if other.proposer == way.proposer)
         });
         let Some(attempt) = &mut self.machines[member].attempt else {
             return;
@@ -491,7 +498,7 @@ impl World {
             }
             attempt.proposer.count(&name(member));
             for (_, way) in &attempt.promised_by {
-                let accept = Message::Accept(accepted.clone());
+                let accept = BallotMessage::Accept(accepted.clone());
                 self.underway.push(InFlightFrame::Ballot(accept, way.clone()));
             }
             self.machines[member].attempt = Some(attempt);
@@ -552,7 +559,7 @@ impl World {
             .running(way.acceptor)
             .is_some_and(|one| !one.identity().is_founded());
         if is_there && self.note_accepted(member, &accepted) {
-            let answer = Message::Accepted(accepted);
+            let answer = BallotMessage::Accepted(accepted);
             self.underway.push(InFlightFrame::Ballot(answer, way));
         }
     }
@@ -574,7 +581,7 @@ impl World {
             return;
         }
         for way in ways {
-            let fact = Message::Fact(accepted.clone());
+            let fact = BallotMessage::Fact(accepted.clone());
             self.underway.push(InFlightFrame::Ballot(fact, way));
         }
     }

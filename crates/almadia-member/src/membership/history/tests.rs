@@ -44,7 +44,7 @@ fn reconciling(target_size: u32) -> ReconcileOptions {
 
 #[track_caller]
 fn check(before: &[ClusterMember], now: &[ClusterMember], expected: &[&str]) {
-    let history = History::default();
+    let history = MembershipHistory::default();
     let reconciling = reconciling(3);
     history.see(at(7, before), Some(&reconciling));
     assert_eq!(history.see(at(8, now), Some(&reconciling)), expected);
@@ -93,7 +93,7 @@ fn describes_manual_changes() {
     let check_one = |before: Option<&str>, now: &str, expected: &str| {
         let before: Vec<ClusterMember> = before.map(|marks| one(20, 20, marks)).into_iter().collect();
         let (before, now) = ([vec![a.clone()], before].concat(), [a.clone(), one(20, 20, now)]);
-        let history = History::default();
+        let history = MembershipHistory::default();
         history.see(at(7, &before), None);
         assert_eq!(history.see(at(8, &now), None), [expected]);
     };
@@ -126,7 +126,7 @@ fn describes_manual_changes() {
         std::slice::from_ref(&a),
         &["m-1 (member 2) was removed"],
     );
-    let history = History::default();
+    let history = MembershipHistory::default();
     history.see(at(7, &[a.clone(), b]), None);
     history.removes_by_hand(MemberId(2));
     assert_eq!(
@@ -135,7 +135,7 @@ fn describes_manual_changes() {
     );
 }
 
-fn words(history: &History) -> Vec<String> {
+fn words(history: &MembershipHistory) -> Vec<String> {
     history.lines().into_iter().map(|line| line.words).collect()
 }
 
@@ -143,7 +143,7 @@ fn words(history: &History) -> Vec<String> {
 #[test]
 fn history_is_merged_from_the_leader() {
     let [a, b, c] = [0, 1, 2].map(|at| one(u64::from(at) + 1, at, ""));
-    let leader = History::default();
+    let leader = MembershipHistory::default();
     leader.see(at(1, &[a.clone(), b.clone()]), None);
     leader.see(at(5, std::slice::from_ref(&a)), None);
     assert_eq!(
@@ -153,7 +153,7 @@ fn history_is_merged_from_the_leader() {
             "m-1 (member 2) was removed"
         ]
     );
-    let late = History::default();
+    let late = MembershipHistory::default();
     late.see(at(5, std::slice::from_ref(&a)), None);
     assert!(late.lines().is_empty(), "it does not know how that came to be");
     late.see(at(9, &[a.clone(), c]), None);
@@ -169,7 +169,11 @@ fn history_is_merged_from_the_leader() {
 
 #[test]
 fn event_merged_from_leader_is_not_duplicated() {
-    let (leader, follower, members) = (History::default(), History::default(), [one(1, 0, "")]);
+    let (leader, follower, members) = (
+        MembershipHistory::default(),
+        MembershipHistory::default(),
+        [one(1, 0, "")],
+    );
     leader.see(at(1, &members), None);
     follower.learn(leader.lines());
     follower.see(at(1, &members), None);
@@ -179,7 +183,7 @@ fn event_merged_from_leader_is_not_duplicated() {
 /// A rejection is recorded once and displaces no other events.
 #[test]
 fn rejections_are_deduplicated_and_bounded() {
-    let history = History::default();
+    let history = MembershipHistory::default();
     history.see(at(1, &[one(1, 0, "")]), None);
     assert!(history.refuse("x\u{1b}[2J is not a valid member name for this cluster"));
     assert!(!history.refuse("x\u{1b}[2J is not a valid member name for this cluster"));

@@ -71,11 +71,11 @@ pub struct PendingMember {
 
 /// The next reconciliation step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum ReconcileStep {
     /// No change is needed.
     Rest,
     /// No step is possible now.
-    Wait(Reason),
+    Wait(ReconcileWaitReason),
     /// Finish the replacement that is in progress.
     Settle,
     /// Add the pending member as a learner.
@@ -108,7 +108,7 @@ pub enum RemovalReason {
 
 /// The reason why the reconciler is waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum ReconcileWaitReason {
     /// The previous change is not committed yet.
     UnderWay,
     /// A new member is catching up with the log.
@@ -134,12 +134,12 @@ pub enum Reason {
 }
 
 /// Chooses the next step, by priority: finish a replacement, promote, remove superseded members, shrink, admit.
-pub fn next(observed: &ObservedCluster) -> Step {
+pub fn next(observed: &ObservedCluster) -> ReconcileStep {
     if !observed.is_committed {
-        return Step::Wait(Reason::UnderWay);
+        return ReconcileStep::Wait(ReconcileWaitReason::UnderWay);
     }
     if observed.is_joint {
-        return Step::Settle;
+        return ReconcileStep::Settle;
     }
     let steps = [
         observed.give_vote(),
@@ -150,27 +150,28 @@ pub fn next(observed: &ObservedCluster) -> Step {
     let mut waits = None;
     for step in steps.into_iter().flatten() {
         match step {
-            Step::Wait(reason) => waits = waits.or(Some(reason)),
+            ReconcileStep::Wait(reason) => waits = waits.or(Some(reason)),
             step => return step,
         }
     }
-    waits.map_or(Step::Rest, Step::Wait)
+    waits.map_or(ReconcileStep::Rest, ReconcileStep::Wait)
 }
 
 /// Returns the reason why a pending member cannot join yet, or `None` if it has joined or is about to.
-pub fn obstacle(observed: &ObservedCluster, pending_member: &PendingMember) -> Option<Reason> {
+pub fn obstacle(observed: &ObservedCluster, pending_member: &PendingMember) -> Option<ReconcileWaitReason> {
     observed.refusal(pending_member)
 }
 
 /// Returns true if the member's removal is only waiting for its clients to drain.
 pub fn awaits_clients_of(observed: &ObservedCluster, member: MemberId) -> bool {
     let is_free = observed.is_committed && !observed.is_joint;
-    is_free && matches!(observed.shrink(), Some(Step::Wait(Reason::Serves(_, id))) if id == member)
+    is_free
+        && matches!(observed.shrink(), Some(ReconcileStep::Wait(ReconcileWaitReason::Serves(_, id))) if id == member)
 }
 
 impl ObservedCluster {
     /// Promotes a learner that has caught up, replacing its dead predecessor if there is one.
-    fn give_vote(&self) -> Option<Step> {
+    fn give_vote(&self) -> Option<ReconcileStep> {
         let ripe = |one: &&ObservedMember| {
             one.is_started && one.is_heard && one.is_caught_up && !self.is_surplus(one)
         };
@@ -180,21 +181,23 @@ impl ObservedCluster {
         let predecessor = self.members.iter().find(|one| one.votes && one.rank == new.rank);
         let Some(predecessor) = predecessor else {
             return Some(if self.is_healthy_with(Some(new.id), None) {
-                Step::Promote(new.id)
+                ReconcileStep::Promote(new.id)
             } else {
-                Step::Wait(Reason::Unhealthy(new.name.clone()))
+                ReconcileStep::Wait(ReconcileWaitReason::Unhealthy(new.name.clone()))
             });
         };
         if predecessor.is_heard && !planted(Bug::NamesakeNotAwaited) {
-            return Some(Step::Wait(Reason::PredecessorReachable(new.name.clone())));
+            return Some(ReconcileStep::Wait(ReconcileWaitReason::PredecessorReachable(
+                new.name.clone(),
+            )));
         }
         Some(if self.is_healthy_with(Some(new.id), Some(predecessor.id)) {
-            Step::Swap {
+            ReconcileStep::Swap {
                 new: new.id,
                 dead: predecessor.id,
             }
         } else {
-            Step::Wait(Reason::Unhealthy(new.name.clone()))
+            ReconcileStep::Wait(ReconcileWaitReason::Unhealthy(new.name.clone()))
         })
     }
 
@@ -203,7 +206,7 @@ impl ObservedCluster {
     ///
     /// A request from a lost data directory may arrive after its successor was admitted. Such requests are ignored, or
     /// the two would keep replacing each other. A recently admitted member is given time to connect.
-    fn supersede(&self) -> Option<Step> {
+    fn supersede(&self) -> Option<ReconcileStep> {
         let replaced = |one: &&ObservedMember| {
             let asks_instead = |pending_member: &PendingMember| {
                 pending_member.rank.is_some()
@@ -218,13 +221,13 @@ impl ObservedCluster {
                     || !self.is_fresh && self.members.iter().any(has_come_back))
         };
         let replaced = self.learners().find(replaced)?;
-        Some(Step::Remove(replaced.id, RemovalReason::Superseded))
+        Some(ReconcileStep::Remove(replaced.id, RemovalReason::Superseded))
     }
 
     /// Removes members beyond the target size: dead members first, then by descending rank. The leader never removes
     /// itself, or a running member that has not seen the target size, because members learn of a new size at different
     /// times and a removed member deletes its data. A member drains its client requests before it is removed.
-    fn shrink(&self) -> Option<Step> {
+    fn shrink(&self) -> Option<ReconcileStep> {
         let target_size = self.target_size?;
         let mut surplus: Vec<&ObservedMember> =
             self.members.iter().filter(|one| self.is_surplus(one)).collect();
@@ -240,7 +243,7 @@ impl ObservedCluster {
                 .filter(heir)
                 .min_by_key(|one| (one.rank, one.id));
             if let Some(heir) = heir {
-                return Some(Step::HandOver(heir.id));
+                return Some(ReconcileStep::HandOver(heir.id));
             }
         }
         let agrees = |one: &ObservedMember| !one.is_heard || one.is_leaving;
@@ -250,15 +253,17 @@ impl ObservedCluster {
         let mut safe = others.clone().filter(|one| agrees(one) && self.may_go(one));
         let next = safe.clone().find(|one| !serves(one)).or_else(|| safe.next());
         Some(match (next, others.find(|one| !agrees(one))) {
-            (Some(one), _) if serves(one) => Step::Wait(Reason::Serves(one.name.clone(), one.id)),
-            (Some(one), _) => Step::Remove(one.id, RemovalReason::Surplus(target_size)),
-            (None, Some(unaware)) => Step::Wait(Reason::Unaware(unaware.name.clone())),
-            (None, None) => Step::Wait(Reason::Unhealthy(first.name.clone())),
+            (Some(one), _) if serves(one) => {
+                ReconcileStep::Wait(ReconcileWaitReason::Serves(one.name.clone(), one.id))
+            }
+            (Some(one), _) => ReconcileStep::Remove(one.id, RemovalReason::Surplus(target_size)),
+            (None, Some(unaware)) => ReconcileStep::Wait(ReconcileWaitReason::Unaware(unaware.name.clone())),
+            (None, None) => ReconcileStep::Wait(ReconcileWaitReason::Unhealthy(first.name.clone())),
         })
     }
 
     /// Admits pending members one at a time by ascending rank. Dead members are replaced before the cluster grows.
-    fn admit(&self) -> Option<Step> {
+    fn admit(&self) -> Option<ReconcileStep> {
         let mut asking: Vec<&PendingMember> = self.pending_members.iter().collect();
         asking.sort_by_key(|pending_member| {
             (
@@ -273,48 +278,50 @@ impl ObservedCluster {
                 continue;
             }
             match self.refusal(pending_member) {
-                None => return Some(Step::Admit(pending_member.clone())),
+                None => return Some(ReconcileStep::Admit(pending_member.clone())),
                 // These reasons are reported only to the requester.
-                Some(Reason::Stranger(_) | Reason::BeyondTargetSize(..)) => {}
+                Some(ReconcileWaitReason::Stranger(_) | ReconcileWaitReason::BeyondTargetSize(..)) => {}
                 Some(reason) => waits = waits.or(Some(reason)),
             }
         }
-        waits.or_else(|| self.coming()).map(Step::Wait)
+        waits.or_else(|| self.coming()).map(ReconcileStep::Wait)
     }
 
-    fn refusal(&self, pending_member: &PendingMember) -> Option<Reason> {
+    fn refusal(&self, pending_member: &PendingMember) -> Option<ReconcileWaitReason> {
         let name = || pending_member.name.clone();
         let Some(rank) = pending_member.rank else {
-            return Some(Reason::Stranger(name()));
+            return Some(ReconcileWaitReason::Stranger(name()));
         };
         if self.is_let_in(pending_member) {
             return None;
         }
         match self.target_size {
-            None if !self.is_replacement(pending_member) => return Some(Reason::SizeUnknown(name())),
+            None if !self.is_replacement(pending_member) => {
+                return Some(ReconcileWaitReason::SizeUnknown(name()));
+            }
             Some(target_size) if rank >= target_size => {
-                return Some(Reason::BeyondTargetSize(name(), target_size));
+                return Some(ReconcileWaitReason::BeyondTargetSize(name(), target_size));
             }
             _ => {}
         }
         let mut predecessors = self.members.iter().filter(|one| one.rank == Some(rank));
         if predecessors.any(|one| one.is_heard) && !planted(Bug::NamesakeNotAwaited) {
-            return Some(Reason::PredecessorReachable(name()));
+            return Some(ReconcileWaitReason::PredecessorReachable(name()));
         }
         if self.learners().any(|one| one.rank == Some(rank)) {
             // The old member is removed first.
-            return Some(Reason::UnderWay);
+            return Some(ReconcileWaitReason::UnderWay);
         }
         self.coming()
     }
 
     /// Returns a wait reason if a learner is still joining. Other pending members must wait for it.
-    fn coming(&self) -> Option<Reason> {
+    fn coming(&self) -> Option<ReconcileWaitReason> {
         let fresh = self.learners().find(|one| one.is_heard || self.is_fresh)?;
         Some(if fresh.is_heard {
-            Reason::CatchingUp(fresh.name.clone())
+            ReconcileWaitReason::CatchingUp(fresh.name.clone())
         } else {
-            Reason::Coming(fresh.name.clone())
+            ReconcileWaitReason::Coming(fresh.name.clone())
         })
     }
 
@@ -383,7 +390,7 @@ impl ObservedCluster {
     }
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for ReconcileWaitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::UnderWay => f.write_str("a membership change is in progress"),

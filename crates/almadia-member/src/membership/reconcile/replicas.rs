@@ -3,7 +3,9 @@
 //! A replica is an automatically admitted learner named `SET-replica-N`. That name has no rank, so the voter plan
 //! neither promotes it nor waits for it, even if the leader's release predates read replicas.
 
-use super::plan::{ObservedCluster, ObservedMember, PendingMember, Reason, RemovalReason, Step};
+use super::plan::{
+    ObservedCluster, ObservedMember, PendingMember, ReconcileStep, ReconcileWaitReason, RemovalReason,
+};
 use almadia_command::MemberId;
 use std::time::Duration;
 
@@ -20,46 +22,46 @@ pub(super) struct ObservedReplicas<'a> {
 
 impl ObservedReplicas<'_> {
     /// Returns a replica step that overrides `for_voters`, if any. Replicas catch up concurrently.
-    pub(super) fn next(&self, for_voters: &Step) -> Option<Step> {
+    pub(super) fn next(&self, for_voters: &ReconcileStep) -> Option<ReconcileStep> {
         match for_voters {
             // These waits end only after the membership has been unchanged for a while, which a crashing replica would prevent.
-            Step::Wait(Reason::UnderWay | Reason::Coming(_)) => None,
-            Step::Rest | Step::Wait(_) => self.expire().or_else(|| self.admit()),
+            ReconcileStep::Wait(ReconcileWaitReason::UnderWay | ReconcileWaitReason::Coming(_)) => None,
+            ReconcileStep::Rest | ReconcileStep::Wait(_) => self.expire().or_else(|| self.admit()),
             _ => None,
         }
     }
 
-    fn expire(&self) -> Option<Step> {
+    fn expire(&self) -> Option<ReconcileStep> {
         let (id, _) = self
             .replicas
             .iter()
             .find(|(_, silent_for)| *silent_for >= UNREACHABLE_MAX)?;
-        Some(Step::Remove(*id, RemovalReason::Unreachable))
+        Some(ReconcileStep::Remove(*id, RemovalReason::Unreachable))
     }
 
-    fn admit(&self) -> Option<Step> {
+    fn admit(&self) -> Option<ReconcileStep> {
         // The only requests without a rank that the leader keeps are those of replicas.
         let is_waiting = |one: &&PendingMember| one.rank.is_none() && !self.observed.is_let_in(one);
         let mut waiting = self.observed.pending_members.iter().filter(is_waiting);
         waiting.find_map(|new| match predecessor(self.observed, new) {
-            None => Some(Step::Admit(new.clone())),
+            None => Some(ReconcileStep::Admit(new.clone())),
             Some(old) => {
                 let is_replica = self.replicas.iter().any(|(id, _)| *id == old.id);
                 (is_replica && !old.is_heard && new.has_asked_since)
-                    .then_some(Step::Remove(old.id, RemovalReason::Superseded))
+                    .then_some(ReconcileStep::Remove(old.id, RemovalReason::Superseded))
             }
         })
     }
 }
 
 /// Returns the reason why a replica cannot join yet, or `None` if it has joined or is about to.
-pub(super) fn obstacle(observed: &ObservedCluster, new: &PendingMember) -> Option<Reason> {
+pub(super) fn obstacle(observed: &ObservedCluster, new: &PendingMember) -> Option<ReconcileWaitReason> {
     let old = predecessor(observed, new).filter(|_| !observed.is_let_in(new))?;
     if old.votes || !old.is_unattended {
-        return Some(Reason::Conflict(new.name.clone(), old.id));
+        return Some(ReconcileWaitReason::Conflict(new.name.clone(), old.id));
     }
     old.is_heard
-        .then(|| Reason::PredecessorReachable(new.name.clone()))
+        .then(|| ReconcileWaitReason::PredecessorReachable(new.name.clone()))
 }
 
 fn predecessor<'a>(observed: &'a ObservedCluster, new: &PendingMember) -> Option<&'a ObservedMember> {
@@ -77,16 +79,19 @@ mod tests {
             replicas: vec![(MemberId(7), UNREACHABLE_MAX)],
         };
         for busy in [
-            Step::Settle,
-            Step::Wait(Reason::UnderWay),
-            Step::Wait(Reason::Coming(String::new())),
+            ReconcileStep::Settle,
+            ReconcileStep::Wait(ReconcileWaitReason::UnderWay),
+            ReconcileStep::Wait(ReconcileWaitReason::Coming(String::new())),
         ] {
             assert_eq!(observed.next(&busy), None);
         }
-        for idle in [Step::Rest, Step::Wait(Reason::CatchingUp(String::new()))] {
+        for idle in [
+            ReconcileStep::Rest,
+            ReconcileStep::Wait(ReconcileWaitReason::CatchingUp(String::new())),
+        ] {
             assert_eq!(
                 observed.next(&idle),
-                Some(Step::Remove(MemberId(7), RemovalReason::Unreachable))
+                Some(ReconcileStep::Remove(MemberId(7), RemovalReason::Unreachable))
             );
         }
     }
@@ -111,9 +116,10 @@ mod tests {
                 }],
                 ..ObservedCluster::default()
             };
-            let expected = is_replaced.then_some(Step::Remove(MemberId(7), RemovalReason::Superseded));
+            let expected =
+                is_replaced.then_some(ReconcileStep::Remove(MemberId(7), RemovalReason::Superseded));
             assert_eq!(
-                ObservedReplicas { observed, replicas }.next(&Step::Rest),
+                ObservedReplicas { observed, replicas }.next(&ReconcileStep::Rest),
                 expected
             );
         }

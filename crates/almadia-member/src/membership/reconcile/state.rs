@@ -2,9 +2,9 @@
 //!
 //! This state is kept only in memory. Everything that must be durable is in the log.
 
-use super::plan::{ObservedCluster, PendingMember, Step};
+use super::plan::{ObservedCluster, PendingMember, ReconcileStep};
 use super::{ReconcileOptions, Timestamped, is_worth_telling};
-use crate::membership::history::History;
+use crate::membership::history::MembershipHistory;
 use crate::membership::request::Leave;
 use almadia_command::{LogIndex, MemberId, Term};
 use almadia_consensus::MembershipView;
@@ -51,7 +51,7 @@ pub struct ReconcileCounters {
 pub(crate) struct ReconcilerState {
     reconciling: OnceLock<ReconcileOptions>,
     notes: Mutex<PendingChanges>,
-    history: History,
+    history: MembershipHistory,
 }
 
 #[derive(Debug, Default)]
@@ -99,7 +99,7 @@ impl ReconcilerState {
     }
 
     /// Returns the membership history, including changes made by other members.
-    pub(crate) fn history(&self) -> &History {
+    pub(crate) fn history(&self) -> &MembershipHistory {
         &self.history
     }
 
@@ -188,10 +188,10 @@ impl ReconcilerState {
     }
 
     /// Records the leader's current step, and logs non-transient wait reasons.
-    pub(super) fn note(&self, step: &Step, told: &str) {
+    pub(super) fn note(&self, step: &ReconcileStep, told: &str) {
         let mut notes = self.notes();
         notes.doing = Some(told.to_owned());
-        notes.is_waiting = Some(matches!(step, Step::Wait(_)));
+        notes.is_waiting = Some(matches!(step, ReconcileStep::Wait(_)));
         if !is_worth_telling(step) {
             return;
         }

@@ -34,12 +34,12 @@ fn one(id: u64, marks: &str) -> MemberProgress {
 
 /// Checks the decision for members 1, 2, 3, ... with the given flags. Member 1 is the leader, and 99 was removed.
 #[track_caller]
-fn check(marks: &[&str], change: &Change, expected: &Decision) {
+fn check(marks: &[&str], change: &Change, expected: &ChangeDecision) {
     check_with(ChangeRules::default(), marks, change, expected);
 }
 
 #[track_caller]
-fn check_with(rules: ChangeRules, marks: &[&str], change: &Change, expected: &Decision) {
+fn check_with(rules: ChangeRules, marks: &[&str], change: &Change, expected: &ChangeDecision) {
     let members: Vec<MemberProgress> = (1..).zip(marks).map(|(id, marks)| one(id, marks)).collect();
     let situation = ValidationContext {
         rules,
@@ -67,21 +67,21 @@ fn add(id: u64, is_learner: bool) -> Change {
     })
 }
 
-fn refuse(refusal: MembershipRefusal) -> Decision {
-    Decision::Refuse(refusal)
+fn refuse(refusal: MembershipRefusal) -> ChangeDecision {
+    ChangeDecision::Refuse(refusal)
 }
 
-fn added(id: u64, voter_to_be: bool) -> Decision {
+fn added(id: u64, voter_to_be: bool) -> ChangeDecision {
     let info = MemberInfo {
         peer_urls: vec![format!("http://m{id}:2380")],
         voter_to_be,
         ..MemberInfo::default()
     };
-    Decision::Write(MemberChange::Add(MemberId(id), info), MemberId(id))
+    ChangeDecision::Write(MemberChange::Add(MemberId(id), info), MemberId(id))
 }
 
-fn removed(id: u64) -> Decision {
-    Decision::Write(MemberChange::Remove(MemberId(id)), MemberId(id))
+fn removed(id: u64) -> ChangeDecision {
+    ChangeDecision::Write(MemberChange::Remove(MemberId(id)), MemberId(id))
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn add_member_is_validated() {
     check(&["", ""], &add(99, false), &refuse(IdTaken));
     check(&["", ""], &add(0, false), &refuse(IdTaken));
     // A duplicate request: the member already exists.
-    check(&["", "ut"], &add(2, false), &Decision::Already(MemberId(2)));
+    check(&["", "ut"], &add(2, false), &ChangeDecision::Already(MemberId(2)));
     let elsewhere = Change::Add(Add {
         member: 2,
         peer_urls: vec!["http://x:1".to_owned()],
@@ -134,8 +134,8 @@ fn remove_member_is_validated() {
     check(&["", "", ""], &remove(2), &removed(2));
     check(&["", "", ""], &remove(8), &refuse(MemberNotFound));
     // A duplicate request: the requester saw the member before its removal.
-    check(&["", "", ""], &remove(99), &Decision::Already(MemberId(99)));
-    check(&["", "", ""], &remove(1), &Decision::HandOver);
+    check(&["", "", ""], &remove(99), &ChangeDecision::Already(MemberId(99)));
+    check(&["", "", ""], &remove(1), &ChangeDecision::HandOver);
     check(&[""], &remove(1), &refuse(NotEnoughStarted));
     check(&["", "ut"], &remove(2), &removed(2));
     // The remaining member does not vote yet.
@@ -162,14 +162,14 @@ fn update_changes_only_peer_urls() {
         peer_urls: urls.clone(),
         ..one(2, "l").member.info
     };
-    let moved = Decision::Write(MemberChange::SetInfo(MemberId(2), info), MemberId(2));
+    let moved = ChangeDecision::Write(MemberChange::SetInfo(MemberId(2), info), MemberId(2));
     check(&["", "l"], &update(2), &moved);
     check(&["", "l"], &update(8), &refuse(MembershipRefusal::MemberNotFound));
     let same = Change::Update(Update {
         member: 2,
         peer_urls: vec!["http://m2:2380".to_owned()],
     });
-    check(&["", "l"], &same, &Decision::Already(MemberId(2)));
+    check(&["", "l"], &same, &ChangeDecision::Already(MemberId(2)));
     let others = Change::Update(Update {
         member: 2,
         peer_urls: vec!["http://m1:2380".to_owned()],
@@ -181,12 +181,12 @@ fn update_changes_only_peer_urls() {
 fn promote_requires_a_caught_up_learner() {
     use MembershipRefusal::{LearnerNotReady, MemberNotFound, NotEnoughStarted};
     let promote = Change::Promote;
-    let gets_it = Decision::Write(MemberChange::GiveVote(MemberId(2)), MemberId(2));
+    let gets_it = ChangeDecision::Write(MemberChange::GiveVote(MemberId(2)), MemberId(2));
     check(&["", "l"], &promote(2), &gets_it);
     check(&["", "lb"], &promote(2), &refuse(LearnerNotReady));
     check(&["", "ld"], &promote(2), &refuse(LearnerNotReady));
     check(&["", "l"], &promote(8), &refuse(MemberNotFound));
-    check(&["", ""], &promote(2), &Decision::Already(MemberId(2)));
+    check(&["", ""], &promote(2), &ChangeDecision::Already(MemberId(2)));
     check(&["", "l", "ut", "ut"], &promote(2), &refuse(NotEnoughStarted));
     let nine_tenths = |matched| {
         let mut members = vec![one(1, ""), one(2, "l")];
@@ -212,8 +212,8 @@ fn non_strict_mode_skips_only_quorum_checks() {
     check(&["", "", "d"], add(7, true), added(7, false));
     check(&["", "", "d"], Change::Remove(2), removed(2));
     check(&["", "ut", "ut"], Change::Remove(3), removed(3));
-    check(&["", "", "d"], Change::Remove(1), Decision::HandOver);
-    let gets_it = Decision::Write(MemberChange::GiveVote(MemberId(2)), MemberId(2));
+    check(&["", "", "d"], Change::Remove(1), ChangeDecision::HandOver);
+    let gets_it = ChangeDecision::Write(MemberChange::GiveVote(MemberId(2)), MemberId(2));
     check(&["", "l", "ut", "ut"], Change::Promote(2), gets_it.clone());
     check(&["", "ld"], Change::Promote(2), gets_it);
 
@@ -252,7 +252,7 @@ fn id_is_claimed_once() {
         instance: 5,
         ..members[1].member.info.clone()
     };
-    let given = Decision::Write(MemberChange::SetInfo(MemberId(2), info.clone()), MemberId(2));
+    let given = ChangeDecision::Write(MemberChange::SetInfo(MemberId(2), info.clone()), MemberId(2));
     assert_eq!(situation(&members).decide(&claim(5, "http://m2:2380")), given);
     let unknown = refuse(MembershipRefusal::MemberNotFound);
     assert_eq!(situation(&members).decide(&claim(5, "http://m3:2380")), unknown);
@@ -265,7 +265,7 @@ fn id_is_claimed_once() {
     members[1].member.info = info;
     assert_eq!(
         situation(&members).decide(&claim(5, "http://m2:2380/")),
-        Decision::Already(MemberId(2))
+        ChangeDecision::Already(MemberId(2))
     );
     assert_eq!(
         situation(&members).decide(&claim(6, "http://m2:2380")),

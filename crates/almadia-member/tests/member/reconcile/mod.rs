@@ -7,7 +7,7 @@ mod replicas;
 use almadia_disk::MemDisk;
 use almadia_identity::Identity;
 use almadia_member::node::StopReason;
-use almadia_test_cluster::{Pods, get, put};
+use almadia_test_cluster::{PodCluster, get, put};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -19,7 +19,7 @@ const A_WHILE: Duration = Duration::from_secs(20);
 #[tokio::test(start_paused = true)]
 async fn members_start_in_any_order() {
     for order in [[0, 1, 2, 3], [3, 2, 1, 0], [2, 3, 0, 1], [1, 0, 3, 2]] {
-        let mut pods = Pods::new(3);
+        let mut pods = PodCluster::new(3);
         for ordinal in order {
             pods.start(ordinal);
             sleep(Duration::from_secs(3)).await;
@@ -36,7 +36,7 @@ async fn members_start_in_any_order() {
 /// The cluster follows the target size one member at a time. No write is lost, even if the leader is removed.
 #[tokio::test(start_paused = true)]
 async fn cluster_scales_to_target_size() {
-    let mut pods = Pods::of(1).await;
+    let mut pods = PodCluster::of(1).await;
     pods.put("k", "1").await;
     let mut runs = BTreeMap::new();
     for (target_size, value) in [(3, "3"), (5, "5"), (3, "3 again"), (1, "1 again"), (2, "2")] {
@@ -67,7 +67,7 @@ async fn cluster_scales_to_target_size() {
 /// A target size of 0 only pauses the pods, so no member is removed or added.
 #[tokio::test(start_paused = true)]
 async fn target_size_zero_keeps_membership() {
-    let pods = Pods::of(3).await;
+    let pods = PodCluster::of(3).await;
     pods.set_target_size(0);
     sleep(A_WHILE).await;
     pods.size_is(3).await;
@@ -77,10 +77,10 @@ async fn target_size_zero_keeps_membership() {
 /// removed manually rejoins as a new member.
 #[tokio::test(start_paused = true)]
 async fn manual_changes_coexist_with_reconciler() {
-    let mut pods = Pods::of(3).await;
+    let mut pods = PodCluster::of(3).await;
     let url = vec!["http://by-hand:2380".to_owned()];
     let added = pods.leader().unwrap().add_member(url, true).await.unwrap().member;
-    let counts = |pods: &Pods| {
+    let counts = |pods: &PodCluster| {
         let members = pods.leader().map(|leader| leader.members()).unwrap_or_default();
         let voters = members.iter().filter(|one| one.votes).count();
         (voters, members.iter().any(|one| one.id == added))
@@ -112,7 +112,7 @@ async fn manual_changes_coexist_with_reconciler() {
 /// Each member, including the leader, loses its disk in turn and is replaced by a new voter without data loss.
 #[tokio::test(start_paused = true)]
 async fn member_is_replaced_after_disk_loss() {
-    let mut pods = Pods::of(3).await;
+    let mut pods = PodCluster::of(3).await;
     for round in 0..3 {
         pods.put("k", &round.to_string()).await;
         let old = pods.member(round).unwrap().id();
@@ -134,7 +134,7 @@ async fn member_is_replaced_after_disk_loss() {
 /// The new pod crashes repeatedly while joining, and sometimes loses its disk.
 #[tokio::test(start_paused = true)]
 async fn join_survives_repeated_crashes() {
-    let mut pods = Pods::of(3).await;
+    let mut pods = PodCluster::of(3).await;
     pods.put("k", "v").await;
     for (pause_ms, wipes) in [
         (10, true),
@@ -166,7 +166,7 @@ async fn join_survives_repeated_crashes() {
 #[tokio::test(start_paused = true)]
 async fn replacement_survives_leader_crash() {
     for pause_ms in [0, 100, 200, 400, 800, 1200, 1300, 1400, 1600, 2000] {
-        let mut pods = Pods::of(5).await;
+        let mut pods = PodCluster::of(5).await;
         pods.put("k", "v").await;
         let leader = pods.leader().unwrap().id();
         let is_leader = |ordinal: &u32| pods.member(*ordinal).unwrap().id() == leader;
@@ -191,7 +191,7 @@ async fn replacement_survives_leader_crash() {
 /// cluster replaces the unreachable member, which learns of its removal when the partition heals.
 #[tokio::test(start_paused = true)]
 async fn partitioned_pod_is_replaced_and_learns_of_removal() {
-    let mut pods = Pods::of(3).await;
+    let mut pods = PodCluster::of(3).await;
     pods.put("k", "v").await;
     let old = pods.member(1).unwrap();
     let run = 2;
@@ -210,7 +210,7 @@ async fn partitioned_pod_is_replaced_and_learns_of_removal() {
 /// A new pod with the same name waits while the old member is reachable, and joins after that member stops.
 #[tokio::test(start_paused = true)]
 async fn reachable_member_is_not_replaced() {
-    let mut pods = Pods::of(3).await;
+    let mut pods = PodCluster::of(3).await;
     let old = pods.member(1).unwrap().id();
     let kept = pods.disks[&1].clone();
     pods.wipe(1);
@@ -231,7 +231,7 @@ async fn reachable_member_is_not_replaced() {
 /// A member without data waits for the quorum to return and then joins. It never bootstraps a second cluster.
 #[tokio::test(start_paused = true)]
 async fn empty_member_waits_while_quorum_is_lost() {
-    let mut pods = Pods::of(3).await;
+    let mut pods = PodCluster::of(3).await;
     pods.put("k", "v").await;
     for ordinal in 0..3 {
         pods.kill(ordinal).await;
@@ -256,7 +256,7 @@ async fn empty_member_waits_while_quorum_is_lost() {
 #[tokio::test(start_paused = true)]
 async fn member_recovers_from_repeated_disk_loss() {
     for pause_ms in [200, 900, 2100, 4000, 9000] {
-        let mut pods = Pods::of(3).await;
+        let mut pods = PodCluster::of(3).await;
         pods.put("k", "v").await;
         for round in 0..3 {
             pods.kill(2).await;
@@ -288,7 +288,7 @@ async fn member_recovers_from_repeated_disk_loss() {
 /// Two pods reject each other's volumes, so no member runs under the wrong name. Both recover with their own volumes.
 #[tokio::test(start_paused = true)]
 async fn swapped_volumes_are_rejected() {
-    let mut pods = Pods::of(3).await;
+    let mut pods = PodCluster::of(3).await;
     pods.put("k", "v").await;
     let (one, two) = (pods.disks[&1].clone(), pods.disks[&2].clone());
     for ordinal in [1, 2] {
@@ -310,7 +310,7 @@ async fn swapped_volumes_are_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn full_restart_preserves_members_and_data() {
-    let mut pods = Pods::of(3).await;
+    let mut pods = PodCluster::of(3).await;
     for round in 0..5 {
         pods.put("k", &round.to_string()).await;
         let before: Vec<_> = (0..3).map(|ordinal| pods.member(ordinal).unwrap().id()).collect();
@@ -334,7 +334,7 @@ async fn full_restart_preserves_members_and_data() {
 /// member until their requests have finished.
 #[tokio::test(start_paused = true)]
 async fn leaving_member_drains_client_requests() {
-    let pods = Pods::of(3).await;
+    let pods = PodCluster::of(3).await;
     pods.have_clients(true);
     let (leaves, closing) = pods.serving(2).unwrap();
     let call_on = |number: u32| {
@@ -373,7 +373,7 @@ async fn leaving_member_drains_client_requests() {
 /// Clients that never disconnect cannot block a removal indefinitely.
 #[tokio::test(start_paused = true)]
 async fn client_drain_times_out() {
-    let pods = Pods::of(3).await;
+    let pods = PodCluster::of(3).await;
     pods.have_clients(true);
     pods.set_target_size(1);
     let began = Instant::now();
@@ -386,7 +386,7 @@ async fn client_drain_times_out() {
 /// serves clients. It keeps its ID after a restart.
 #[tokio::test(start_paused = true)]
 async fn scale_down_can_be_cancelled_during_drain() {
-    let mut pods = Pods::of(3).await;
+    let mut pods = PodCluster::of(3).await;
     pods.have_clients(true);
     let (member, mut closing) = pods.serving(2).unwrap();
     pods.set_target_size(2);
@@ -403,7 +403,7 @@ async fn scale_down_can_be_cancelled_during_drain() {
 /// query its peers to learn of the removal instead of waiting forever.
 #[tokio::test(start_paused = true)]
 async fn member_with_empty_log_learns_of_its_removal() {
-    let mut pods = Pods::of(1).await;
+    let mut pods = PodCluster::of(1).await;
     pods.put("k", "v").await;
     pods.set_target_size(2);
     pods.start(1);

@@ -7,28 +7,28 @@ use almadia_member::Member;
 use almadia_member::bootstrap::{Admission, AdmissionResult, MembershipQuery};
 use almadia_member::membership::MembershipRefusal;
 use almadia_member::node::StopReason;
-use almadia_test_cluster::{Pods, ProcessId, REPLICA, get, put};
+use almadia_test_cluster::{PodCluster, ProcessId, REPLICA, get, put};
 use std::time::Duration;
 use tokio::time::sleep;
 
-async fn serving(pods: &Pods, pod: u32) -> Member {
-    let serves = |pods: &Pods| pods.member(pod).is_some_and(|one| !one.is_restricted_learner());
+async fn serving(pods: &PodCluster, pod: u32) -> Member {
+    let serves = |pods: &PodCluster| pods.member(pod).is_some_and(|one| !one.is_restricted_learner());
     pods.until("the replica serves", serves).await;
     pods.member(pod).unwrap()
 }
 
-async fn start(pods: &mut Pods, pod: u32) -> (ProcessId, Member) {
+async fn start(pods: &mut PodCluster, pod: u32) -> (ProcessId, Member) {
     (pods.start(pod), serving(pods, pod).await)
 }
 
-fn learners(pods: &Pods) -> Vec<MemberId> {
+fn learners(pods: &PodCluster) -> Vec<MemberId> {
     let members = pods.leader().unwrap().members().into_iter();
     members.filter(|one| one.is_learner).map(|one| one.id).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn replica_joins_serves_and_is_never_promoted() {
-    let mut pods = Pods::new(3);
+    let mut pods = PodCluster::new(3);
     for pod in [REPLICA, 0, 1, 2] {
         pods.start(pod);
     }
@@ -46,7 +46,7 @@ async fn replica_joins_serves_and_is_never_promoted() {
 
 #[tokio::test(start_paused = true)]
 async fn replica_is_replaced_only_when_unreachable() {
-    let mut pods = Pods::of(3).await;
+    let mut pods = PodCluster::of(3).await;
     pods.put("k", "v").await;
     let (run, old) = start(&mut pods, REPLICA).await;
     sleep(A_WHILE).await;
@@ -63,7 +63,7 @@ async fn replica_is_replaced_only_when_unreachable() {
 
 #[tokio::test(start_paused = true)]
 async fn replicas_drain_and_leave_when_scaled_down_and_return_when_scaled_up() {
-    let mut pods = Pods::of(1).await;
+    let mut pods = PodCluster::of(1).await;
     let runs = [
         start(&mut pods, REPLICA).await.0,
         start(&mut pods, REPLICA + 1).await.0,
@@ -92,7 +92,7 @@ async fn replicas_drain_and_leave_when_scaled_down_and_return_when_scaled_up() {
 #[tokio::test(start_paused = true)]
 async fn dead_replica_is_removed_after_ten_minutes_and_can_join_again() {
     for has_new_leader in [false, true] {
-        let mut pods = Pods::of(1).await;
+        let mut pods = PodCluster::of(1).await;
         let (run, dead) = start(&mut pods, REPLICA).await;
         let (_, alive) = start(&mut pods, REPLICA + 1).await;
         pods.end(run).await;
@@ -112,7 +112,7 @@ async fn dead_replica_is_removed_after_ten_minutes_and_can_join_again() {
 
 #[tokio::test(start_paused = true)]
 async fn replicas_do_not_block_voter_replacement_or_scaling() {
-    let mut pods = Pods::of(3).await;
+    let mut pods = PodCluster::of(3).await;
     start(&mut pods, REPLICA).await;
     let (_, replica) = start(&mut pods, REPLICA + 1).await;
     pods.kill(REPLICA).await;
@@ -131,7 +131,7 @@ async fn replicas_do_not_block_voter_replacement_or_scaling() {
 
 #[tokio::test(start_paused = true)]
 async fn replica_with_invalid_name_or_duplicate_url_is_rejected() {
-    let pods = Pods::of(1).await;
+    let pods = PodCluster::of(1).await;
     sleep(A_WHILE).await;
     for (name, url, words) in [
         ("other-replica-0", "http://free:2380", "not a valid member name"),

@@ -5,7 +5,7 @@
 //! handshake, and neither downgrades TLS to plaintext.
 
 use super::{PeerDialer, lane_of};
-use crate::peers::handshake::{self, Purpose};
+use crate::peers::handshake::{self, ConnectionPurpose};
 use crate::peers::{Accept, AcceptedPipe, CONNECT_MAX};
 use almadia_command::MemberId;
 use almadia_consensus::{DialError, Lane, Pipe};
@@ -58,7 +58,7 @@ impl PeerDialer {
     async fn connect_in_reverse(&self, hello: &Hello, needs_tls: bool) -> Option<Pipe> {
         let mut offered = self.who.reverse.take(hello.to, needs_tls).await?;
         // One round trip, like a connect: the peer's machine may be gone.
-        let introduced = self.introduce(&mut offered.stream, hello, Purpose::Lane);
+        let introduced = self.introduce(&mut offered.stream, hello, ConnectionPurpose::Lane);
         let theirs = timeout(CONNECT_MAX, introduced).await.ok()?.ok()?;
         Some(self.pipe(
             offered.stream,
@@ -105,9 +105,9 @@ impl PeerDialer {
     async fn offer(&self, peer: MemberId) -> Option<AcceptedPipe> {
         let route = self.who.reverse.route(peer)?;
         let hello = self.who.hello(peer, "", Lane::Forward as u8);
-        let (mut stream, _) = self.open(&route, &hello, Purpose::Offer).await.ok()?;
+        let (mut stream, _) = self.open(&route, &hello, ConnectionPurpose::Offer).await.ok()?;
         let (theirs, purpose) = handshake::receive(&mut stream, &self.who).await.ok()?;
-        if theirs.hello.from != peer || purpose != Purpose::Lane {
+        if theirs.hello.from != peer || purpose != ConnectionPurpose::Lane {
             return None;
         }
         let lane = theirs.hello.known_lane()?;

@@ -1,8 +1,8 @@
 //! Dials a member's registered peer URLs to identify the process listening there.
 
 use super::PeerDialer;
-use crate::peers::duplicates::{Claim, Verdict};
-use crate::peers::handshake::Purpose;
+use crate::peers::duplicates::{MemberClaim, VerificationResult};
+use crate::peers::handshake::ConnectionPurpose;
 use crate::peers::reverse::Route;
 use almadia_command::MemberId;
 use almadia_consensus::Lane;
@@ -28,7 +28,7 @@ impl PeerDialer {
         }
     }
 
-    async fn keep_verifying(self, claim: Claim, registered: RegisteredUrls) {
+    async fn keep_verifying(self, claim: MemberClaim, registered: RegisteredUrls) {
         let table = &self.who.processes;
         while !table.forget_unused(claim) {
             if table.is_in_doubt(claim) {
@@ -39,7 +39,7 @@ impl PeerDialer {
     }
 
     /// Probes the registered URLs. This runs after the handshake, so a restart is never mistaken for a duplicate.
-    async fn verify(&self, (member, process): Claim, urls: Vec<String>) -> Verdict {
+    async fn verify(&self, (member, process): MemberClaim, urls: Vec<String>) -> VerificationResult {
         // An earlier release passes the connection on to the lane's service, and this lane's is not disturbed by that.
         let hello = self.who.hello(member, "", Lane::Founding as u8);
         for url in urls {
@@ -51,15 +51,17 @@ impl PeerDialer {
                     address,
                     tls_host: tls_host.clone(),
                 };
-                match self.open(&route, &hello, Purpose::Probe).await {
-                    Ok((_, theirs)) if theirs.process == Some(process) => return Verdict::Registered,
+                match self.open(&route, &hello, ConnectionPurpose::Probe).await {
+                    Ok((_, theirs)) if theirs.process == Some(process) => {
+                        return VerificationResult::Registered;
+                    }
                     Ok((_, theirs)) if theirs.hello.cluster == hello.cluster => {
-                        return Verdict::Duplicate(url);
+                        return VerificationResult::Duplicate(url);
                     }
                     Ok(_) | Err(_) => {}
                 }
             }
         }
-        Verdict::Unreachable
+        VerificationResult::Unreachable
     }
 }

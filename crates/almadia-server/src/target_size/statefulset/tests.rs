@@ -4,7 +4,7 @@
 
 use super::*;
 use crate::config::TargetSizeSource;
-use crate::kubernetes::stub::Api;
+use crate::kubernetes::stub::FakeApiServer;
 use crate::target_size::TargetSizeWatch;
 
 async fn becomes(size: &mut watch::Receiver<Option<u32>>, target_size: u32) {
@@ -20,7 +20,7 @@ fn followed(source: Source) -> TargetSizeWatch {
 /// One `get` and one `watch` on the object deliver each change immediately.
 #[tokio::test]
 async fn target_size_follows_replica_count() {
-    let api = Api::new().await;
+    let api = FakeApiServer::new().await;
     let target_size = followed(api.object("almadia"));
     let mut size = target_size.size();
     becomes(&mut size, 3).await;
@@ -42,7 +42,7 @@ async fn target_size_follows_replica_count() {
 
 #[tokio::test]
 async fn short_lived_watches_are_reopened_with_backoff() {
-    let api = Api::new().await;
+    let api = FakeApiServer::new().await;
     api.state().ends_watches = true;
     let started_at = std::time::Instant::now();
     let target_size = followed(api.object("almadia"));
@@ -58,7 +58,7 @@ async fn short_lived_watches_are_reopened_with_backoff() {
 /// The last size stays in effect across watch errors, token rotation and rejections, and later changes are detected.
 #[tokio::test]
 async fn api_errors_keep_last_known_size() {
-    let api = Api::new().await;
+    let api = FakeApiServer::new().await;
     let source = api.object("almadia");
     let target_size = followed(source.clone());
     let mut size = target_size.size();
@@ -89,7 +89,7 @@ async fn api_errors_keep_last_known_size() {
 
 #[tokio::test]
 async fn api_rejections_produce_actionable_errors() {
-    let api = Api::new().await;
+    let api = FakeApiServer::new().await;
     let source = api.object("almadia");
     let (tell, size) = watch::channel(None);
     for (refusal, words) in [

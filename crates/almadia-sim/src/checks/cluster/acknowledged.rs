@@ -3,7 +3,7 @@
 //! Each write must be at the revision that its client received.
 
 use super::commit::CommittedTerms;
-use super::log_matching::Slots;
+use super::log_matching::ObservedEntries;
 use super::state::{Reference, content_of};
 use crate::clients::authentication::as_if_disabled;
 use crate::clients::recorder::{AcknowledgedCall, RunRecording};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 pub fn check(
     recorded: &RunRecording,
     committed: &CommittedTerms,
-    slots: &Slots,
+    slots: &ObservedEntries,
     reference: &Reference,
 ) -> Result<(), String> {
     for one in &recorded.acknowledged {
@@ -27,7 +27,7 @@ pub fn check(
 fn is_there(
     one: &AcknowledgedCall,
     committed: &CommittedTerms,
-    slots: &Slots,
+    slots: &ObservedEntries,
     reference: &Reference,
 ) -> Result<(), String> {
     let applied = &one.applied;
@@ -81,7 +81,11 @@ fn are_in_order(acknowledged: &[AcknowledgedCall]) -> Result<(), String> {
 }
 
 /// Checks that no proposal is committed twice, and that no request is committed through two proposals.
-pub fn once(recorded: &RunRecording, committed: &CommittedTerms, slots: &Slots) -> Result<(), String> {
+pub fn once(
+    recorded: &RunRecording,
+    committed: &CommittedTerms,
+    slots: &ObservedEntries,
+) -> Result<(), String> {
     let (mut tickets, mut commands) = (BTreeMap::new(), BTreeMap::new());
     for index in 1..=committed.len() {
         let term = committed.term_at(index).unwrap_or_default();

@@ -31,7 +31,7 @@ struct RequiredInterval {
 
 /// Tracks which machines are required to serve writes.
 #[derive(Default)]
-pub struct Availability {
+pub struct AvailabilityChecker {
     /// Start of the current period with a majority but no leader.
     leaderless_since_ms: Option<u64>,
     /// Leader, incarnation and start time of each serving machine.
@@ -56,7 +56,7 @@ pub(super) struct Voter {
     pub(super) life: u64,
 }
 
-impl Availability {
+impl AvailabilityChecker {
     /// Samples the cluster. `voters` is the latest committed membership. `own` returns the membership in a machine's
     /// own log, which may be uncommitted.
     ///
@@ -371,8 +371,8 @@ mod tests {
     }
 
     /// Simulates two machines that serve from 1,000 ms to 9,000 ms. The first leads, and the second then restarts.
-    fn watched() -> Availability {
-        let mut availability = Availability::default();
+    fn watched() -> AvailabilityChecker {
+        let mut availability = AvailabilityChecker::default();
         let leader = Some(MemberId(1));
         for now_ms in (1_000..=9_000).step_by(LOOK_MS as usize) {
             availability.note_serving(&[voter(0, 1), voter(1, 1)], leader, now_ms);
@@ -430,7 +430,7 @@ mod tests {
     fn quorum_with_new_voter_gets_time_to_catch_up() {
         let voters = [BTreeSet::from([1, 2, 3].map(MemberId))];
         for (at_ms, is_found) in [(9_500, true), (11_000, false), (13_500, true)] {
-            let mut availability = Availability::default();
+            let mut availability = AvailabilityChecker::default();
             for (now_ms, machines) in [(1_000, &[0, 1][..]), (9_000, &[0, 1, 2]), (10_000, &[0, 2])] {
                 let majority: Vec<_> = machines.iter().map(|machine| voter(*machine, 1)).collect();
                 availability.note_serving(&majority, Some(MemberId(1)), now_ms);

@@ -27,7 +27,7 @@ const QUEUED_MAX: usize = 500;
 
 /// Resource samples for the current process of each machine.
 #[derive(Default)]
-pub(super) struct Bounds(BTreeMap<usize, ObservedUsage>);
+pub(super) struct ResourceBoundsChecker(BTreeMap<usize, ObservedUsage>);
 
 #[derive(Default)]
 struct ObservedUsage {
@@ -49,7 +49,7 @@ struct LogSample {
     store_bytes: u64,
 }
 
-impl Bounds {
+impl ResourceBoundsChecker {
     pub(super) fn look(&mut self, world: &World) -> Result<(), String> {
         let now_ms = world.now_ms();
 

@@ -1,7 +1,7 @@
 //! Checks that all members commit the same entries and that commit indexes never decrease.
 
 use super::Observation;
-use super::log_matching::{ObservedLog, Slots};
+use super::log_matching::{ObservedEntries, ObservedLog};
 
 /// The terms of all committed entries, in order.
 #[derive(Default)]
@@ -26,7 +26,7 @@ impl CommittedTerms {
         checked: &mut u64,
         observation: &Observation,
         log: &ObservedLog,
-        slots: &Slots,
+        slots: &ObservedEntries,
     ) -> Result<(), String> {
         let until = observation.committed;
         if until < *checked {

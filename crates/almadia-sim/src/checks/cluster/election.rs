@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 
 /// The leader of each term.
 #[derive(Default)]
-pub struct Leaders {
+pub struct ElectionChecker {
     of: BTreeMap<u64, MemberId>,
 }
 
-impl Leaders {
+impl ElectionChecker {
     /// The number of terms with a leader.
     pub fn count(&self) -> u64 {
         self.of.len() as u64
@@ -77,13 +77,13 @@ fn is_complete(term: u64, applied: u64, log: &ObservedLog, committed: &Committed
 
 /// The durable vote of each member, and the winner of each term.
 #[derive(Default)]
-pub struct Votes {
+pub struct VoteChecker {
     of: BTreeMap<(MemberId, u64), MemberId>,
     won: BTreeMap<u64, MemberId>,
     newest: BTreeMap<MemberId, (u64, bool)>,
 }
 
-impl Votes {
+impl VoteChecker {
     /// Checks the vote of a member whose log is fully synced. Returns the term and candidate if the vote is new.
     pub fn check(&mut self, observation: &Observation) -> Result<Option<(u64, MemberId)>, String> {
         let Some(vote) = observation.wal.vote() else {

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 /// The cluster ID, and the volume that belongs to each member ID.
 #[derive(Default)]
-pub struct Identities {
+pub struct IdentityChecker {
     pub(super) volumes: BTreeMap<MemberId, (usize, u64)>,
     cluster: Option<ClusterId>,
 }
 
-impl Identities {
+impl IdentityChecker {
     /// Checks a member that has started.
     pub fn check(&mut self, observation: &Observation) -> Result<(), String> {
         let cluster = *self.cluster.get_or_insert(observation.cluster);

@@ -39,20 +39,20 @@ impl ObservedLog {
     }
 }
 
-struct Slot {
+struct ObservedEntry {
     entry: Entry,
     before: Option<u64>,
 }
 
 /// All entries ever observed in any member's log.
 #[derive(Default)]
-pub struct Slots {
-    slots: BTreeMap<(u64, u64), Slot>,
+pub struct ObservedEntries {
+    slots: BTreeMap<(u64, u64), ObservedEntry>,
     /// The voters in each membership entry.
     voters: BTreeMap<(u64, u64), Vec<BTreeSet<MemberId>>>,
 }
 
-impl Slots {
+impl ObservedEntries {
     /// Returns the entry with this index and term.
     pub fn entry(&self, index: u64, term: u64) -> Option<&Entry> {
         self.slots.get(&(index, term)).map(|slot| &slot.entry)
@@ -115,7 +115,7 @@ impl Slots {
                 let charter = charter.map_err(|error| format!("entry {}: {error}", name.0))?;
                 self.voters.insert(name, charter.voters);
             }
-            self.slots.insert(name, Slot { entry, before });
+            self.slots.insert(name, ObservedEntry { entry, before });
             return Ok(());
         };
         if slot.entry.kind != entry.kind || slot.entry.checksum != entry.checksum {
@@ -174,7 +174,7 @@ mod tests {
         let (wal, _writer, _) = Wal::open(Arc::new(MemDisk::new()), options).unwrap();
         let entry = |index| Entry::new(LogIndex(index), Term(1), EntryKind::Blank, bytes::Bytes::new());
         wal.append((1..=3).map(entry).collect(), Box::new(|_| {}));
-        let (mut slots, mut followed) = (Slots::default(), ObservedLog::default());
+        let (mut slots, mut followed) = (ObservedEntries::default(), ObservedLog::default());
         slots.follow(&mut followed, &wal).unwrap();
         assert_eq!(followed.bounds(), Some((1, 3)));
         wal.purge_to(LogId {

@@ -20,7 +20,7 @@ const ERROR_MS_MAX: u64 = 60_000;
 const FIRST_TIME_MS_MAX: u64 = 2_000;
 
 #[derive(Default)]
-pub(super) struct LogTime {
+pub(super) struct LogTimeChecker {
     /// Time until which each term's leader is certain to wait for its first timestamp.
     waits_until_ms: BTreeMap<Term, u64>,
     /// Terms whose leader obtained a timestamp before its deadline, so that every write must have one.
@@ -31,7 +31,7 @@ pub(super) struct LogTime {
     excused_from_ms: Option<u64>,
 }
 
-impl LogTime {
+impl LogTimeChecker {
     pub(super) fn note_faulty_clock(&mut self, member: MemberId) {
         self.suspects.insert(member);
     }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Tracks the sequence of committed memberships.
 #[derive(Default)]
-pub struct Memberships {
+pub struct MembershipChecker {
     followed: usize,
     newest: Option<MembershipEntry>,
     left: BTreeSet<MemberId>,
@@ -22,7 +22,7 @@ pub struct Memberships {
     instances: BTreeMap<MemberId, u64>,
 }
 
-impl Memberships {
+impl MembershipChecker {
     /// Checks the entries added since the last call. `entries` never shrinks.
     pub fn follow(&mut self, entries: &[Entry]) -> Result<(), String> {
         while let Some(entry) = entries.get(self.followed) {
@@ -155,7 +155,7 @@ mod tests {
 
     #[track_caller]
     fn check(course: &[MembershipEntry], wanted: Result<(), &str>) {
-        let mut memberships = Memberships::default();
+        let mut memberships = MembershipChecker::default();
         let mut found = Ok(());
         for charter in course {
             found = memberships.check(charter);

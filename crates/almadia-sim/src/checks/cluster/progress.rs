@@ -37,12 +37,12 @@ const PRIORITY_MS: u64 = 22_000;
 
 /// The highest disk and network latencies in a period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Delays {
+struct MaxLatencies {
     sync_ms: u64,
     round_trip_ms: u64,
 }
 
-impl Delays {
+impl MaxLatencies {
     fn bound_ms(self) -> u64 {
         BASE_MS + STEPS_MAX * (self.sync_ms + self.round_trip_ms)
     }
@@ -56,11 +56,11 @@ impl Delays {
 }
 
 /// A period in which the same working majority has committed no write.
-struct Wait {
+struct CommitStall {
     since_ms: u64,
     revision: i64,
     majority: Vec<Voter>,
-    delays: Delays,
+    delays: MaxLatencies,
     /// Time allowed for the largest snapshot transfer. It is not cumulative, so endless retries miss the deadline.
     snapshot_ms: u64,
 }
@@ -69,23 +69,23 @@ struct Wait {
 struct SteadyState {
     since_ms: u64,
     voters: Vec<Voter>,
-    delays: Delays,
+    delays: MaxLatencies,
     /// The term once the cluster has had time to settle.
     term: Option<u64>,
 }
 
 #[derive(Default)]
-pub(super) struct Progress {
-    wait: Option<Wait>,
+pub(super) struct ProgressChecker {
+    wait: Option<CommitStall>,
     steady: Option<SteadyState>,
     /// Start time, working majority and delays of the current period under a hung leader.
-    hung_leader: Option<(u64, Vec<Voter>, Delays)>,
+    hung_leader: Option<(u64, Vec<Voter>, MaxLatencies)>,
     pub(super) has_ended: bool,
     /// The machine to which a write should be sent now.
     pub(super) probe: Option<usize>,
 }
 
-impl Progress {
+impl ProgressChecker {
     /// Resets the steady state after a fault or an operator action, which may legitimately cause an election.
     pub(super) fn note_disturbance(&mut self) {
         self.steady = None;
@@ -119,7 +119,7 @@ impl Progress {
                 .iter()
                 .map(|voter| world.hosts[voter.machine].sync_ms_max())
         };
-        let delays = Delays {
+        let delays = MaxLatencies {
             sync_ms: syncs().max().unwrap_or_default(),
             round_trip_ms,
         };
@@ -139,7 +139,12 @@ impl Progress {
         self.check_commits(now_ms, revision, majority, delays, snapshot_ms)
     }
 
-    fn check_hung_leader(&mut self, world: &World, majority: &[Voter], delays: Delays) -> Result<(), String> {
+    fn check_hung_leader(
+        &mut self,
+        world: &World,
+        majority: &[Voter],
+        delays: MaxLatencies,
+    ) -> Result<(), String> {
         let (now_ms, before) = (world.now_ms(), self.hung_leader.take());
         let leads_majority = |host: &&Host| {
             let follows = |voter: &Voter| {
@@ -174,12 +179,12 @@ impl Progress {
         now_ms: u64,
         revision: i64,
         majority: Vec<Voter>,
-        delays: Delays,
+        delays: MaxLatencies,
         snapshot_ms: u64,
     ) -> Result<(), String> {
-        let continues = |wait: &Wait| wait.revision == revision && wait.majority == majority;
+        let continues = |wait: &CommitStall| wait.revision == revision && wait.majority == majority;
         let wait = self.wait.take().filter(continues);
-        let wait = self.wait.insert(wait.unwrap_or(Wait {
+        let wait = self.wait.insert(wait.unwrap_or(CommitStall {
             since_ms: now_ms,
             revision,
             majority,
@@ -202,7 +207,12 @@ impl Progress {
         Ok(())
     }
 
-    fn check_stability(&mut self, world: &World, voters: &[Voter], delays: Delays) -> Result<(), String> {
+    fn check_stability(
+        &mut self,
+        world: &World,
+        voters: &[Voter],
+        delays: MaxLatencies,
+    ) -> Result<(), String> {
         let continues = |steady: &SteadyState| steady.voters == voters && steady.delays == delays;
         let steady = self.steady.take().filter(continues);
         let steady = self.steady.insert(steady.unwrap_or_else(|| SteadyState {
@@ -262,14 +272,14 @@ mod tests {
 
     /// Returns when the check fails for a majority that never commits, given each sample's snapshot allowance.
     fn fails_at_ms(snapshot_ms: impl Fn(u64) -> u64) -> Option<u64> {
-        let mut progress = Progress::default();
+        let mut progress = ProgressChecker::default();
         let voter = Voter {
             machine: 0,
             id: MemberId(1),
             life: 1,
         };
         (0..100_000).step_by(LOOK_MS as usize).find(|now_ms| {
-            let (majority, delays) = (vec![voter.clone()], Delays::default());
+            let (majority, delays) = (vec![voter.clone()], MaxLatencies::default());
             progress
                 .check_commits(*now_ms, 1, majority, delays, snapshot_ms(*now_ms))
                 .is_err()

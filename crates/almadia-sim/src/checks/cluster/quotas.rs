@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 /// Number of live keys under a prefix, and the total size of their keys and values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Usage {
+struct RecountedUsage {
     keys: u64,
     bytes: u64,
 }
 
-impl Usage {
+impl RecountedUsage {
     /// Counts the keys that `is_counted` selects, by reading all of them.
     fn recount(view: &View, is_counted: impl Fn(&[u8]) -> bool) -> Result<Self, String> {
         let everything = Range {
@@ -48,18 +48,18 @@ impl Usage {
 /// Checks the states before and after an entry.
 pub(super) fn check_entry(before: &View, after: &View) -> Result<(), String> {
     for status in after.quotas().iter() {
-        let (quota, usage) = (status.quota, Usage::of(after, status.quota)?);
+        let (quota, usage) = (status.quota, RecountedUsage::of(after, status.quota)?);
         if (status.used_keys, status.used_bytes) != (usage.keys, usage.bytes) {
             let (keys, bytes) = (status.used_keys, status.used_bytes);
             return Err(format!(
                 "{quota:?} counts {keys} keys and {bytes} bytes, a recount {usage:?}"
             ));
         }
-        let is_over = usage.outgrows(Usage::default(), quota);
+        let is_over = usage.outgrows(RecountedUsage::default(), quota);
         if !is_over {
             continue;
         }
-        let earlier = Usage::of(before, quota)?;
+        let earlier = RecountedUsage::of(before, quota)?;
         // Ten small keys cannot exhaust the allowance; the store's tests cover that case.
         let has_allowance = before.cluster_version() >= ClusterVersion::QUOTA_ALLOWANCE
             && before.quotas().has_high_priority()
@@ -79,10 +79,10 @@ pub(super) fn check_rejected(view: &View, put: &Put) -> Result<(), String> {
     }
     let quotas = view.quotas().iter().map(|status| status.quota);
     for quota in quotas.filter(|quota| put.key.starts_with(&quota.prefix)) {
-        let others = Usage::recount(view, |key| key.starts_with(&quota.prefix) && *key != *put.key)?;
+        let others = RecountedUsage::recount(view, |key| key.starts_with(&quota.prefix) && *key != *put.key)?;
         if others
             .with(&put.key, &put.value)
-            .outgrows(Usage::of(view, quota)?, quota)
+            .outgrows(RecountedUsage::of(view, quota)?, quota)
         {
             return Ok(());
         }

@@ -15,12 +15,12 @@ const LOOK_MS: u64 = 20;
 /// Tracks how long each member has been running and reachable from the same leader, either by name or over a connection
 /// opened before the name moved to another pod.
 #[derive(Default)]
-pub struct Reachable {
+pub struct ReachabilityTracker {
     since_ms: BTreeMap<MemberId, u64>,
     leader: Option<MemberId>,
 }
 
-impl Reachable {
+impl ReachabilityTracker {
     /// Samples a self-managed cluster. Static clusters are skipped, because their members are replaced manually.
     pub fn look(&mut self, world: &World) {
         let now_ms = world.now_ms();

@@ -4,11 +4,11 @@ use crate::clients::heavy::PERSISTENT_LEASE;
 use almadia_store::View;
 
 #[derive(Default)]
-pub(super) struct RenewedLease {
+pub(super) struct LeaseRenewalChecker {
     exists: bool,
 }
 
-impl RenewedLease {
+impl LeaseRenewalChecker {
     /// Checks the lease in `committed`, the state after the last committed entry.
     pub(super) fn check(&mut self, committed: &View) -> Result<(), String> {
         let existed = std::mem::replace(&mut self.exists, committed.leases().contains(PERSISTENT_LEASE));

@@ -14,9 +14,9 @@ const LOOK_MS: u64 = 50;
 
 /// The last committed entry that each member has acknowledged.
 #[derive(Default)]
-pub(super) struct Replicated(BTreeMap<MemberId, u64>);
+pub(super) struct ReplicationChecker(BTreeMap<MemberId, u64>);
 
-impl Replicated {
+impl ReplicationChecker {
     /// Records the leaders' replication progress.
     pub(super) fn look(&mut self, world: &World) {
         if !world.now_ms().is_multiple_of(LOOK_MS) {

@@ -4,7 +4,7 @@
 
 use super::Observation;
 use super::commit::CommittedTerms;
-use super::log_matching::Slots;
+use super::log_matching::ObservedEntries;
 use super::{log_time, quotas};
 use crate::history::{Change, Event, EventType, KeyValue};
 use crate::rng::mix;
@@ -26,7 +26,7 @@ const CLUSTER_TABLE: &str = "cluster";
 
 /// Digest of the state that is compared with the reference store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Sum {
+struct StateDigest {
     revision: i64,
     compacted: i64,
     history: u64,
@@ -47,7 +47,7 @@ struct MemberDigest {
 /// A reference replica that applies every committed entry and never restarts.
 pub struct Reference {
     store: Store,
-    sums: Vec<Sum>,
+    sums: Vec<StateDigest>,
     /// Digest of the first member observed at each index.
     member_sums: BTreeMap<u64, MemberDigest>,
     /// Timestamp of each command by log index, once the cluster records timestamps.
@@ -74,7 +74,7 @@ impl Default for Reference {
 
 impl Reference {
     /// Applies the entries committed since the last call.
-    pub fn catch_up(&mut self, committed: &CommittedTerms, slots: &Slots) -> Result<(), String> {
+    pub fn catch_up(&mut self, committed: &CommittedTerms, slots: &ObservedEntries) -> Result<(), String> {
         while (self.sums.len() as u64) <= committed.len() {
             let index = self.sums.len() as u64;
             let term = committed.term_at(index).unwrap_or_default();
@@ -314,7 +314,7 @@ fn event(record: &Record) -> Event {
     }
 }
 
-fn sums_of(view: &View) -> (Sum, MemberDigest) {
+fn sums_of(view: &View) -> (StateDigest, MemberDigest) {
     let mut sections = view.sections_without_journal();
     let cluster_table = sections.remove(CLUSTER_TABLE).unwrap_or_default();
     let tables = sections.iter().fold(0, |sum, (name, bytes)| {
@@ -325,7 +325,7 @@ fn sums_of(view: &View) -> (Sum, MemberDigest) {
         .quotas()
         .iter()
         .flat_map(|status| [status.used_keys, status.used_bytes]);
-    let sum = Sum {
+    let sum = StateDigest {
         revision: view.revision().0,
         compacted: view.compacted().0,
         history: view

@@ -10,8 +10,8 @@ use crate::rng::{SeededRng, mix};
 use crate::world::host::{Host, seeded_runtime};
 use almadia_command::{ClusterId, GroupId};
 use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, StorageHandle};
-use almadia_disk::{Loss, MemDisk};
-use almadia_member::node::{ForceNewCluster, LogEnd, Node, NodeOptions, Random, StorageDriver};
+use almadia_disk::{MemDisk, PowerLossMode};
+use almadia_member::node::{ForceNewCluster, Node, NodeOptions, Random, StorageDriver, WalExitFuture};
 use almadia_store::View;
 use almadia_store::disk::DiskStore;
 use almadia_wal::{LogId, Options, Wal, Writer};
@@ -28,7 +28,7 @@ const DUE_MS: std::ops::Range<u64> = 3_000..15_000;
 const START_MAX: Duration = Duration::from_secs(5);
 
 /// A copy of a member's disk, with the cluster's state at the time of the copy.
-struct Image {
+struct DiskImage {
     disk: MemDisk,
     group: GroupId,
     name: String,
@@ -44,14 +44,14 @@ struct Image {
 
 /// The disk images taken during a run.
 #[derive(Default)]
-pub struct Survivors {
+pub struct SurvivorImages {
     /// Image of a member killed after applying its whole log, so that no later entry carries the commit index.
-    killed: Option<Image>,
+    killed: Option<DiskImage>,
     /// Image of a member that lost power with entries it did not know to be committed.
-    powerless: Option<Image>,
+    powerless: Option<DiskImage>,
 }
 
-impl Survivors {
+impl SurvivorImages {
     /// Copies the member's disk if a copy is due and the member is in a suitable state.
     pub fn look(&mut self, observation: &Observation, host: &Host, committed: &CommittedTerms, now_ms: u64) {
         let Some(last) = observation.wal.last() else {
@@ -77,9 +77,9 @@ impl Survivors {
         {
             return;
         }
-        *slot = Some(Image {
+        *slot = Some(DiskImage {
             disk: match has_tail {
-                true => host.disk.after_power_loss(Loss::Seeded(now_ms)),
+                true => host.disk.after_power_loss(PowerLossMode::Seeded(now_ms)),
                 false => host.disk.copy(),
             },
             group: host.flags.group,
@@ -111,7 +111,7 @@ impl Survivors {
     }
 }
 
-impl Image {
+impl DiskImage {
     async fn check(&self, committed: &CommittedTerms, reference: &Reference) -> Result<(), String> {
         // A fault may have silently corrupted the disk. Other checks verify that members start.
         let Ok(restarted) = self.start(false).await else {
@@ -228,7 +228,7 @@ impl StorageDriver for IsolatedHost {
         Ok(StorageHandle::spawn_inline(keeper))
     }
 
-    fn log_end(&mut self) -> LogEnd {
+    fn log_end(&mut self) -> WalExitFuture {
         Box::pin(std::future::ready(Ok(())))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The production transport requires real sockets, so its rules (`docs/internals/peers.md`) are reimplemented here.
 
-use super::{DirectedLink, HostIndex, LOOK, Net, PendingVoteRequests, SimListener, State};
+use super::{DirectedLink, HostIndex, LOOK, Net, NetworkState, PendingVoteRequests, SimListener};
 use almadia_command::MemberId;
 use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_member::node::PeerIdentity;
@@ -18,7 +18,7 @@ const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
 
 /// Connects one incarnation of a process to its peers.
 #[derive(Clone)]
-pub struct Wire {
+pub struct SimDialer {
     /// Index of the local machine.
     pub host: HostIndex,
     /// Identity of the local process.
@@ -27,7 +27,7 @@ pub struct Wire {
     pub net: Net,
 }
 
-impl PeerNetwork for Wire {
+impl PeerNetwork for SimDialer {
     fn dial(&self, to: PeerAddress, lane: Lane) -> DialFuture {
         let (give, take) = oneshot::channel();
         let (wire, name) = (self.clone(), to.name.clone());
@@ -45,7 +45,7 @@ impl PeerNetwork for Wire {
     }
 }
 
-impl Wire {
+impl SimDialer {
     async fn connect(&self, to: &PeerAddress, lane: Lane) -> Result<Pipe, DialError> {
         match self.connect_by_url(to, lane).await {
             Ok(pipe) => Ok(pipe),
@@ -160,7 +160,7 @@ impl Net {
     }
 }
 
-impl State {
+impl NetworkState {
     fn host_of_member(&self, member: MemberId) -> Option<HostIndex> {
         let mut doors = self.doors.iter().filter(|_| member.get() != 0);
         doors.find_map(|(host, door)| (door.identity.member() == member).then_some(*host))

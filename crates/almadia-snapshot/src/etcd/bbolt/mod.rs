@@ -15,7 +15,7 @@ mod reader;
 mod writer;
 
 pub(super) use reader::Reader;
-pub(super) use writer::{Layout, Tree, Writer};
+pub(super) use writer::{BucketBuilder, FileLayout, PageWriter};
 
 use std::hash::Hasher;
 

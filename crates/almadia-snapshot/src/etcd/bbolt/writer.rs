@@ -13,7 +13,7 @@ const PAGE_BYTES: usize = 4096;
 const FREELIST_ID: u64 = 2;
 
 /// Writes all pages after the meta pages and the freelist.
-pub(crate) struct Writer<'a> {
+pub(crate) struct PageWriter<'a> {
     out: &'a mut dyn Write,
     next_id: u64,
     page: Vec<u8>,
@@ -21,34 +21,34 @@ pub(crate) struct Writer<'a> {
 
 /// The values for the meta pages, which are known only after the last page is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Layout {
+pub(crate) struct FileLayout {
     root: u64,
     pages: u64,
 }
 
 /// The unfinished nodes of a bucket: its last leaf, followed by that leaf's ancestors.
 #[derive(Default)]
-pub(crate) struct Tree(Vec<Node>);
+pub(crate) struct BucketBuilder(Vec<Node>);
 
 #[derive(Default)]
 struct Node {
-    elements: Vec<Element>,
+    elements: Vec<PageElement>,
     data: Vec<u8>,
 }
 
 #[derive(Clone, Copy)]
-struct Element {
+struct PageElement {
     key_len: usize,
-    target: Target,
+    target: ElementPayload,
 }
 
 #[derive(Clone, Copy)]
-enum Target {
+enum ElementPayload {
     Value { flags: u32, len: usize },
     Child(u64),
 }
 
-impl<'a> Writer<'a> {
+impl<'a> PageWriter<'a> {
     pub(crate) fn new(out: &'a mut dyn Write) -> Self {
         Self {
             out,
@@ -58,13 +58,13 @@ impl<'a> Writer<'a> {
     }
 
     /// Appends an entry. Keys must be in ascending order.
-    pub(crate) fn put(&mut self, tree: &mut Tree, key: &[u8], value: &[u8]) -> io::Result<()> {
+    pub(crate) fn put(&mut self, tree: &mut BucketBuilder, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.add(
             tree,
             0,
             key,
             value,
-            Target::Value {
+            ElementPayload::Value {
                 flags: 0,
                 len: value.len(),
             },
@@ -72,22 +72,27 @@ impl<'a> Writer<'a> {
     }
 
     /// Appends a nested bucket. Names must be in ascending order.
-    pub(crate) fn put_bucket(&mut self, parent: &mut Tree, name: &str, bucket: Tree) -> io::Result<()> {
+    pub(crate) fn put_bucket(
+        &mut self,
+        parent: &mut BucketBuilder,
+        name: &str,
+        bucket: BucketBuilder,
+    ) -> io::Result<()> {
         let value = [self.close(bucket)?, 0].map(u64::to_le_bytes).concat();
         self.add(
             parent,
             0,
             name.as_bytes(),
             &value,
-            Target::Value {
+            ElementPayload::Value {
                 flags: BUCKET_ELEMENT,
                 len: value.len(),
             },
         )
     }
 
-    pub(crate) fn finish(mut self, buckets: Tree) -> io::Result<Layout> {
-        Ok(Layout {
+    pub(crate) fn finish(mut self, buckets: BucketBuilder) -> io::Result<FileLayout> {
+        Ok(FileLayout {
             root: self.close(buckets)?,
             pages: self.next_id,
         })
@@ -95,11 +100,11 @@ impl<'a> Writer<'a> {
 
     fn add(
         &mut self,
-        tree: &mut Tree,
+        tree: &mut BucketBuilder,
         level: usize,
         key: &[u8],
         value: &[u8],
-        target: Target,
+        target: ElementPayload,
     ) -> io::Result<()> {
         if level == tree.0.len() {
             tree.0.push(Node::default());
@@ -118,7 +123,7 @@ impl<'a> Writer<'a> {
             self.flush(tree, level, next)?;
         }
         let node = &mut tree.0[level];
-        node.elements.push(Element {
+        node.elements.push(PageElement {
             key_len: key.len(),
             target,
         });
@@ -128,7 +133,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn flush(&mut self, tree: &mut Tree, level: usize, next: Node) -> io::Result<()> {
+    fn flush(&mut self, tree: &mut BucketBuilder, level: usize, next: Node) -> io::Result<()> {
         let node = std::mem::replace(&mut tree.0[level], next);
         let id = self.write(&node, level)?;
         self.add(
@@ -136,12 +141,12 @@ impl<'a> Writer<'a> {
             level + 1,
             &node.data[..node.elements[0].key_len],
             &[],
-            Target::Child(id),
+            ElementPayload::Child(id),
         )
     }
 
     /// Writes the tree's unfinished nodes and returns the root page ID.
-    fn close(&mut self, mut tree: Tree) -> io::Result<u64> {
+    fn close(&mut self, mut tree: BucketBuilder) -> io::Result<u64> {
         let mut level = 0;
         while level + 1 < tree.0.len() {
             self.flush(&mut tree, level, Node::default())?;
@@ -162,17 +167,17 @@ impl<'a> Writer<'a> {
             narrow(pages - 1),
         );
         let mut data_at = node.bytes() - node.data.len();
-        for Element { key_len, target } in &node.elements {
+        for PageElement { key_len, target } in &node.elements {
             let place = [data_at - page.len(), *key_len].map(|number| narrow(number).to_le_bytes());
             data_at += key_len;
             match *target {
-                Target::Value { flags, len } => {
+                ElementPayload::Value { flags, len } => {
                     page.put_u32_le(flags);
                     page.put_slice(place.as_flattened());
                     page.put_u32_le(narrow(len));
                     data_at += len;
                 }
-                Target::Child(child) => {
+                ElementPayload::Child(child) => {
                     page.put_slice(place.as_flattened());
                     page.put_u64_le(child);
                 }
@@ -192,7 +197,7 @@ impl Node {
     }
 }
 
-impl Layout {
+impl FileLayout {
     pub(crate) fn file_bytes(self) -> u64 {
         self.pages * PAGE_BYTES as u64
     }

@@ -4,7 +4,7 @@
 
 use super::wal::{ConfigurationChange, Entry, LeadingFields, Record};
 use super::*;
-use crate::etcd::bbolt::{Tree, Writer};
+use crate::etcd::bbolt::{BucketBuilder, PageWriter};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use prost::Message;
@@ -18,8 +18,8 @@ fn member(id: u64) -> String {
 
 fn database(applied: u64, member_ids: &[u64]) -> Cursor<Vec<u8>> {
     let mut pages = Vec::new();
-    let mut writer = Writer::new(&mut pages);
-    let [mut members, mut meta, mut root] = [(); 3].map(|()| Tree::default());
+    let mut writer = PageWriter::new(&mut pages);
+    let [mut members, mut meta, mut root] = [(); 3].map(|()| BucketBuilder::default());
     for id in member_ids {
         writer
             .put(&mut members, format!("{id:x}").as_bytes(), member(*id).as_bytes())

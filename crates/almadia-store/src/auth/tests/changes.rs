@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::auth::AuthTable;
-use crate::table::Table;
+use crate::table::MetadataTable;
 use AuthRefusal as No;
 use almadia_command::RoleGrantPermission;
 

@@ -4,7 +4,7 @@
 
 use super::*;
 use crate::auth::AuthTable;
-use crate::table::Table;
+use crate::table::MetadataTable;
 use almadia_command::{Compact, Compare, Txn};
 use proptest::prelude::*;
 

@@ -5,7 +5,7 @@
 
 use super::*;
 use crate::auth::RequiredPermission;
-use crate::bounds::Bounds;
+use crate::bounds::KeyBounds;
 use almadia_command::{Compare, CompareTarget, LeaseId, LeaseRevoke, Operation, OperationKind, Range, Txn};
 
 /// Key and range end of the requests.
@@ -76,12 +76,12 @@ impl Model {
         };
         granted.iter().any(|(kind, start, end)| {
             (*kind == wanted || *kind == READ_WRITE)
-                && Bounds::new(start.as_bytes(), end.as_bytes()).contains(key)
+                && KeyBounds::new(start.as_bytes(), end.as_bytes()).contains(key)
         })
     }
 
     fn span(&self, wanted: i32, key: &[u8], range_end: &[u8]) -> bool {
-        let bounds = Bounds::new(key, range_end);
+        let bounds = KeyBounds::new(key, range_end);
         let mut meant = WORLD.iter().filter(|key| bounds.contains(key.as_bytes()));
         self.key(wanted, key) && meant.all(|key| self.key(wanted, key.as_bytes()))
     }

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use crate::disk::common::{Member, State, delete, noise, open, put, small, state_of};
-use almadia_disk::{Loss, MemDisk};
+use crate::disk::common::{Member, ObservableState, delete, noise, open, put, small, state_of};
+use almadia_disk::{MemDisk, PowerLossMode};
 use almadia_store::disk::SnapshotSink;
 use proptest::prelude::*;
 
@@ -17,13 +17,13 @@ struct AcknowledgedState {
 }
 
 /// A running member, with all states that recovery may find, in order.
-struct Work {
+struct CrashWorkload {
     member: Member,
-    states: Vec<State>,
+    states: Vec<ObservableState>,
     acknowledged: Vec<AcknowledgedState>,
 }
 
-impl Work {
+impl CrashWorkload {
     fn new() -> Self {
         let mut member = Member::new(small());
         let states = vec![member.state()];
@@ -35,7 +35,7 @@ impl Work {
         }
     }
 
-    fn acknowledge(&mut self, state: State) {
+    fn acknowledge(&mut self, state: ObservableState) {
         if self.states.last() != Some(&state) {
             self.states.push(state);
         }
@@ -103,7 +103,7 @@ impl Work {
     }
 
     /// Recovers the disk image left by a power loss after `step` operations, and checks the state.
-    fn check(&self, step: usize, image: &MemDisk, loss: Loss) {
+    fn check(&self, step: usize, image: &MemDisk, loss: PowerLossMode) {
         let what = format!("after {step} calls, {loss:?}");
         let (disk_store, mut store) = open(image, small()).unwrap_or_else(|error| panic!("{what}: {error}"));
         assert!(
@@ -148,16 +148,16 @@ impl Work {
 /// Crashes after every disk operation, losing all, none or some of the unsynced data and directory entries.
 #[test]
 fn crash_at_any_point_recovers_complete_state() {
-    let mut work = Work::new();
+    let mut work = CrashWorkload::new();
     work.whole_life();
     let recording = work.member.disk.recording().unwrap();
     let mut replay = recording.replay();
     for step in 0..=recording.steps() {
         for loss in [
-            Loss::DropUnsynced,
-            Loss::KeepAll,
-            Loss::Seeded(step as u64),
-            Loss::Seeded(!step as u64),
+            PowerLossMode::DropUnsynced,
+            PowerLossMode::KeepAll,
+            PowerLossMode::Seeded(step as u64),
+            PowerLossMode::Seeded(!step as u64),
         ] {
             work.check(step, &replay.image(loss), loss);
         }
@@ -167,19 +167,19 @@ fn crash_at_any_point_recovers_complete_state() {
 
 #[test]
 fn recovers_from_crash_during_recovery() {
-    let mut work = Work::new();
+    let mut work = CrashWorkload::new();
     work.whole_life();
     let recording = work.member.disk.recording().unwrap();
     for step in (0..recording.steps()).step_by(7) {
-        let image = recording.image_at_step(step, Loss::KeepAll);
+        let image = recording.image_at_step(step, PowerLossMode::KeepAll);
         image.start_recording();
         open(&image, small()).unwrap();
         let second = image.recording().unwrap();
         for again in 0..=second.steps() {
             work.check(
                 step,
-                &second.image_at_step(again, Loss::DropUnsynced),
-                Loss::DropUnsynced,
+                &second.image_at_step(again, PowerLossMode::DropUnsynced),
+                PowerLossMode::DropUnsynced,
             );
         }
     }
@@ -190,11 +190,11 @@ proptest! {
 
     #[test]
     fn random_loss_of_unsynced_writes_recovers_complete_state(seed: u64, at: prop::sample::Index) {
-        let mut work = Work::new();
+        let mut work = CrashWorkload::new();
         work.whole_life();
         let recording = work.member.disk.recording().unwrap();
         let step = at.index(recording.steps());
-        let loss = Loss::Seeded(seed);
+        let loss = PowerLossMode::Seeded(seed);
         work.check(step, &recording.image_at_step(step, loss), loss);
     }
 }

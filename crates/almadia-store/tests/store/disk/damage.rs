@@ -2,12 +2,12 @@
 //!
 //! Corruption never results in wrong data.
 
-use crate::disk::common::{Member, State, compact, delete, open, put, small, state_of};
+use crate::disk::common::{Member, ObservableState, compact, delete, open, put, small, state_of};
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::{ScrubResult, StorageError};
 
 /// A small store with two different manifests, and their states: (older, newest).
-fn two_checkpoints() -> (Member, State, State) {
+fn two_checkpoints() -> (Member, ObservableState, ObservableState) {
     let mut member = Member::new(small());
     for round in 0..3_u8 {
         for key in 0..4_u8 {
@@ -40,7 +40,7 @@ fn files(disk: &MemDisk) -> Vec<String> {
 }
 
 /// Asserts that opening a corrupt disk yields one of the two states, and reports corruption if it is the older one.
-fn check_open(disk: &MemDisk, older: &State, newest: &State, what: &str) {
+fn check_open(disk: &MemDisk, older: &ObservableState, newest: &ObservableState, what: &str) {
     match open(disk, small()) {
         Ok((disk_store, mut store)) => {
             let found = state_of(&store.publish());

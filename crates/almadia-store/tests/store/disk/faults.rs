@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use crate::disk::common::{Member, State, delete, delete_all, noise, open, put, small, state_of};
-use almadia_disk::{Disk, Failure, Fault, Loss, MemDisk, Operation};
+use crate::disk::common::{Member, ObservableState, delete, delete_all, noise, open, put, small, state_of};
+use almadia_disk::{Disk, Failure, Fault, MemDisk, Operation, PowerLossMode};
 use almadia_store::disk::{Options, SnapshotSink, StorageError};
 
 const OPERATIONS: [Operation; 11] = [
@@ -24,14 +24,14 @@ const OPERATIONS: [Operation; 11] = [
 ];
 
 /// A member with checkpoints that may fail.
-struct Work {
+struct FaultWorkload {
     member: Member,
     /// The states that recovery may yield: the last acknowledged checkpoint, followed by any later failed ones.
-    possible: Vec<State>,
+    possible: Vec<ObservableState>,
     failures: usize,
 }
 
-impl Work {
+impl FaultWorkload {
     fn new() -> Self {
         let mut member = Member::new(small());
         for key in 0..30 {
@@ -48,7 +48,7 @@ impl Work {
         }
     }
 
-    fn note(&mut self, state: State, result: Result<(), StorageError>) {
+    fn note(&mut self, state: ObservableState, result: Result<(), StorageError>) {
         match result {
             Ok(()) => self.possible = vec![state],
             Err(_) => {
@@ -62,9 +62,9 @@ impl Work {
     fn check_power_loss(&self) {
         // One kind of loss per run, in turn, so that each of many runs stays quick.
         let losses = [
-            Loss::DropUnsynced,
-            Loss::KeepAll,
-            Loss::Seeded(self.failures as u64),
+            PowerLossMode::DropUnsynced,
+            PowerLossMode::KeepAll,
+            PowerLossMode::Seeded(self.failures as u64),
         ];
         let loss = losses[(self.failures + self.member.log.len()) % losses.len()];
         let image = self.member.disk.after_power_loss(loss);
@@ -166,7 +166,7 @@ fn check(operation: Operation, failure: Failure, forever: bool) {
     let mut met = 0;
     let mut skip = 0;
     while skip < 400 {
-        let mut work = Work::new();
+        let mut work = FaultWorkload::new();
         let prefix = String::new();
         work.member.disk.inject(Fault {
             operation,
@@ -214,7 +214,7 @@ fn recovers_from_full_volume() {
 #[test]
 fn possibly_committed_manifest_keeps_its_segments() {
     for seed in 0..200 {
-        let mut work = Work::new();
+        let mut work = FaultWorkload::new();
         work.member.apply(put("more", b"1"));
         let prefix = String::new();
         let operation = Operation::SyncDir;
@@ -229,7 +229,7 @@ fn possibly_committed_manifest_keeps_its_segments() {
         let view = work.member.view();
         work.member.disk_store.checkpoint(&view).unwrap_err();
         work.possible.push(state_of(&view));
-        let image = work.member.disk.after_power_loss(Loss::Seeded(seed));
+        let image = work.member.disk.after_power_loss(PowerLossMode::Seeded(seed));
         let (disk_store, mut store) = open(&image, small()).unwrap();
         assert!(work.possible.contains(&state_of(&store.publish())));
         assert!(disk_store.damages().is_empty(), "{:?}", disk_store.damages());

@@ -135,10 +135,10 @@ fn on_a_full_volume(segments: &[u64], is_deleted: fn(u64) -> bool, free_keys: u6
 }
 
 /// A name, and the arguments of [`on_a_full_volume`].
-type FullVolume = (&'static str, &'static [u64], fn(u64) -> bool, u64);
+type FullVolumeCase = (&'static str, &'static [u64], fn(u64) -> bool, u64);
 
 /// In each case the live records of all segments fit into one segment, but not into the free space.
-const FULL_VOLUMES: [FullVolume; 4] = [
+const FULL_VOLUMES: [FullVolumeCase; 4] = [
     ("two thirds are dead", &[30; 12], |key| key % 3 > 0, 60),
     ("a third is dead", &[30; 12], |key| key % 3 == 0, 35),
     ("a tenth is dead", &[10; 36], |key| key % 10 == 0, 15),

@@ -4,7 +4,8 @@
 //! checkpoint, and replaying the log from there produces the same store.
 
 use crate::disk::common::{
-    Entry, Member, State, compact, delete, delete_all, noise, open, put, put_together, small, state_of,
+    Entry, Member, ObservableState, compact, delete, delete_all, noise, open, put, put_together, small,
+    state_of,
 };
 use almadia_disk::Disk;
 use almadia_store::View;
@@ -71,12 +72,12 @@ fn defragment(disk_store: &mut DiskStore, view: &View) -> Result<bool, StorageEr
 }
 
 /// A member under test, an in-memory reference store, and the last checkpointed state.
-struct Run {
+struct DiskModelFixture {
     member: Member,
-    checkpointed: State,
+    checkpointed: ObservableState,
 }
 
-impl Run {
+impl DiskModelFixture {
     fn new() -> Self {
         let mut member = Member::new(small());
         let checkpointed = member.state();
@@ -198,7 +199,7 @@ proptest! {
 
     #[test]
     fn restart_recovers_last_checkpoint(steps in vec(step(), 1..120)) {
-        let mut run = Run::new();
+        let mut run = DiskModelFixture::new();
         for step in steps {
             run.step(step);
         }

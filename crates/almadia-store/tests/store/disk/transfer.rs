@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::disk::common::{Member, State, noise, open, put, small, state_of};
+use crate::disk::common::{Member, ObservableState, noise, open, put, small, state_of};
 use almadia_disk::{Disk, Failure, Fault, Operation};
 use almadia_store::disk::{SnapshotSink, SnapshotSource, StorageError};
 
 const CHUNK_BYTES: usize = 333;
 
-fn sender() -> (Member, SnapshotSource, State) {
+fn sender() -> (Member, SnapshotSource, ObservableState) {
     let mut member = Member::new(small());
     for revision in 0..90 {
         member.apply(put(&format!("key-{}", revision % 40), &noise(revision, 60)));
@@ -19,7 +19,7 @@ fn sender() -> (Member, SnapshotSource, State) {
     (member, source, state_of(&view))
 }
 
-fn receiver() -> (Member, State) {
+fn receiver() -> (Member, ObservableState) {
     let mut member = Member::new(small());
     member.apply(put("mine", b"before"));
     let state = member.checkpoint().unwrap();

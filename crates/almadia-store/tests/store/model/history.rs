@@ -19,15 +19,15 @@ fn history() -> impl Strategy<Value = Vec<TimestampedCommand>> {
 }
 
 /// A member at cluster version 3, with its expected state.
-struct Run {
+struct HistoryModelFixture {
     member: Member,
-    model: Reference,
+    model: ReferenceStore,
     index: u64,
     time_ms: u64,
     provenance: BTreeMap<i64, Provenance>,
 }
 
-impl Run {
+impl HistoryModelFixture {
     fn new() -> Self {
         let mut member = Member::open(MemDisk::new(), Vec::new());
         let mut raise = Entry::from(Control::from(ControlKind::RaiseVersion(
@@ -37,7 +37,7 @@ impl Run {
         assert!(member.apply_entry(LogIndex(1), &raise).is_ok());
         Self {
             member,
-            model: Reference::new(),
+            model: ReferenceStore::new(),
             index: 1,
             time_ms: START_MS,
             provenance: BTreeMap::new(),
@@ -151,7 +151,7 @@ fn replay(backup: &[u8], changes: &[ReplayedChange], target: &ReplayTarget) -> A
     store.expect("the changes continue the backup").publish()
 }
 
-fn check_restored(restored: &View, original: &View, model: &Reference) {
+fn check_restored(restored: &View, original: &View, model: &ReferenceStore) {
     let leases = |view: &View| -> Vec<_> {
         let keys = |id| view.leases().key_copies(id).map(Bytes::from).collect::<Vec<_>>();
         (view.leases().iter())
@@ -182,7 +182,7 @@ proptest! {
         history in history(),
         ranges in vec((commands::key(), commands::range_end(), 0..1000_u64), 6),
     ) {
-        let mut run = history.iter().fold(Run::new(), Run::step);
+        let mut run = history.iter().fold(HistoryModelFixture::new(), HistoryModelFixture::step);
         let view = run.member.store.publish();
         run.check_times(&view);
         run.check_changes(&view, &Bytes::new(), &Bytes::new(), 0);
@@ -195,7 +195,7 @@ proptest! {
     #[test]
     fn point_in_time_restore_matches_model(history in history(), start: Index, stops: [Index; 3], reads in reads()) {
         let (before, after) = history.split_at(start.index(history.len()));
-        let mut run = before.iter().fold(Run::new(), Run::step);
+        let mut run = before.iter().fold(HistoryModelFixture::new(), HistoryModelFixture::step);
         let (backup, mut changes) = (run.member.backup(), Vec::new());
         let mut points = vec![(run.member.store.publish(), run.model.clone(), 0)];
         for dated in after {
@@ -228,7 +228,7 @@ proptest! {
 
 #[test]
 fn import_is_recorded_as_revision_cause() {
-    let mut run = Run::new();
+    let mut run = HistoryModelFixture::new();
     let put = almadia_command::Put {
         key: "k".into(),
         ..Default::default()

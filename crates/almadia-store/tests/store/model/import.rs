@@ -45,7 +45,7 @@ proptest! {
     /// Every step arrives twice, and batches arrive in parts with checkpoints and restarts between them.
     #[test]
     fn imported_store_matches_model(steps in steps(), chores in vec(chore(), 20), reads in reads()) {
-        let (mut source, mut model) = (Store::empty(), Reference::new());
+        let (mut source, mut model) = (Store::empty(), ReferenceStore::new());
         for (step, index) in steps.iter().zip(1..) {
             prop_assert_eq!(source.apply_unheard(LogIndex(index), TERM, &step.command), model.apply(&step.command).is_ok());
         }

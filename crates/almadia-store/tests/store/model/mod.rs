@@ -15,7 +15,7 @@ use almadia_store::{CommandResponse, Record, RestoredState, Sizes, Store, View};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use reference::{NormalizedResponse, Reference, key_value};
+use reference::{NormalizedResponse, ReferenceStore, key_value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -51,13 +51,14 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 /// Ranges and read-only transactions to run against each view.
 #[derive(Clone, Debug)]
-struct Reads {
+struct ReadRequests {
     ranges: Vec<Range>,
     txns: Vec<Txn>,
 }
 
-fn reads() -> impl Strategy<Value = Reads> {
-    (vec(commands::range(), 12), vec(commands::txn(1), 4)).prop_map(|(ranges, txns)| Reads { ranges, txns })
+fn reads() -> impl Strategy<Value = ReadRequests> {
+    (vec(commands::range(), 12), vec(commands::txn(1), 4))
+        .prop_map(|(ranges, txns)| ReadRequests { ranges, txns })
 }
 
 fn said_range(view: &View, range: &Range) -> Result<NormalizedResponse, almadia_store::Refusal> {
@@ -66,7 +67,7 @@ fn said_range(view: &View, range: &Range) -> Result<NormalizedResponse, almadia_
 }
 
 /// Compares all reads on a view with the corresponding state of the model.
-fn check_reads(view: &View, model: &Reference, reads: &Reads) {
+fn check_reads(view: &View, model: &ReferenceStore, reads: &ReadRequests) {
     assert_eq!(
         (view.revision().0, view.compacted().0),
         (model.revision, model.compacted)
@@ -101,7 +102,7 @@ fn kept_records(view: &View) -> Vec<Record> {
 }
 
 /// Compares the rest of a view with the model. `records` contains every record ever written.
-fn check_view(view: &View, model: &Reference, records: &[Record], reads: &Reads) {
+fn check_view(view: &View, model: &ReferenceStore, records: &[Record], reads: &ReadRequests) {
     check_reads(view, model, reads);
     for pair in records.windows(2) {
         let (before, after) = (pair[0].position(), pair[1].position());
@@ -131,7 +132,7 @@ fn check_view(view: &View, model: &Reference, records: &[Record], reads: &Reads)
 }
 
 /// Compares the leases, their checkpoints and their attached keys with the model.
-fn check_leases(view: &View, model: &Reference) {
+fn check_leases(view: &View, model: &ReferenceStore) {
     let found: Vec<_> = view
         .leases()
         .iter()
@@ -147,7 +148,7 @@ fn check_leases(view: &View, model: &Reference) {
 }
 
 /// Returns the positions of the records visible at a revision. If a revision writes a key twice, the later record wins.
-fn shown(model: &Reference, revision: i64, records: &[Record]) -> BTreeSet<(Revision, u32)> {
+fn shown(model: &ReferenceStore, revision: i64, records: &[Record]) -> BTreeSet<(Revision, u32)> {
     let same = |record: &&Record| model.model.get(record.key(), revision) == Some(&key_value(record));
     let latest: BTreeMap<&[u8], &Record> = records
         .iter()
@@ -158,7 +159,7 @@ fn shown(model: &Reference, revision: i64, records: &[Record]) -> BTreeSet<(Revi
 }
 
 /// Returns the positions of the records that are still visible to reads or watches.
-fn needed(model: &Reference, records: &[Record]) -> BTreeSet<(Revision, u32)> {
+fn needed(model: &ReferenceStore, records: &[Record]) -> BTreeSet<(Revision, u32)> {
     let after = records
         .iter()
         .filter(|record| record.mod_revision().0 > model.compacted);
@@ -167,7 +168,7 @@ fn needed(model: &Reference, records: &[Record]) -> BTreeSet<(Revision, u32)> {
     needed
 }
 
-fn check_sizes(sizes: Sizes, model: &Reference, records: &[Record], pending: bool) {
+fn check_sizes(sizes: Sizes, model: &ReferenceStore, records: &[Record], pending: bool) {
     let bytes = |positions: &BTreeSet<(Revision, u32)>| {
         let those = records
             .iter()
@@ -193,14 +194,14 @@ fn check_sizes(sizes: Sizes, model: &Reference, records: &[Record], pending: boo
 }
 
 /// A store under test, with every record that it has written.
-struct Run {
+struct StoreUnderTest {
     store: Store,
     records: Vec<Record>,
-    kept: Vec<(Arc<View>, Reference, usize)>,
+    kept: Vec<(Arc<View>, ReferenceStore, usize)>,
 }
 
-fn run(steps: &[Step], model: &mut Reference) -> Run {
-    let mut run = Run {
+fn run(steps: &[Step], model: &mut ReferenceStore) -> StoreUnderTest {
+    let mut run = StoreUnderTest {
         store: Store::empty(),
         records: Vec::new(),
         kept: Vec::new(),
@@ -242,7 +243,7 @@ proptest! {
     /// All outcomes and reads match the model, retained views never change, and compaction slices affect only sizes.
     #[test]
     fn store_matches_model(steps in steps(), reads in reads()) {
-        let mut model = Reference::new();
+        let mut model = ReferenceStore::new();
         let mut run = run(&steps, &mut model);
         check_view(&run.store.publish(), &model, &run.records, &reads);
         finish_compaction(&mut run.store);
@@ -257,7 +258,7 @@ proptest! {
     /// Restoring from records yields the same store, whether or not they include compacted records.
     #[test]
     fn restored_store_matches_original(steps in steps(), more in steps(), reads in reads(), all in any::<bool>()) {
-        let mut model = Reference::new();
+        let mut model = ReferenceStore::new();
         let run = run(&steps, &mut model);
         let (mut store, mut records) = (run.store, run.records);
         let view = store.publish();
@@ -320,7 +321,7 @@ proptest! {
     fn compaction_waits_for_the_checkpoint(steps in steps(), mark in 1_i64..30) {
         let mut store = Store::empty();
         store.publish().note_checkpointed(Revision(mark));
-        let mut model = Reference::new();
+        let mut model = ReferenceStore::new();
         for (number, step) in steps.iter().enumerate() {
             store.apply(LogIndex(number as u64 + 1), TERM, &step.command);
             let _ = model.apply(&step.command);

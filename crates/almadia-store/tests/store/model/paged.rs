@@ -154,7 +154,7 @@ proptest! {
     /// Eviction affects no outcome or read. Corruption causes an error, never a wrong response, and repair is lossless.
     #[test]
     fn eviction_does_not_affect_results(steps in steps(), chores in vec(chore(), 60), reads in reads()) {
-        let (mut member, mut model, mut kept) = (Member::open(MemDisk::new(), Vec::new()), Reference::new(), Vec::new());
+        let (mut member, mut model, mut kept) = (Member::open(MemDisk::new(), Vec::new()), ReferenceStore::new(), Vec::new());
         for ((step, chore), index) in steps.iter().zip(chores).zip(1..) {
             prop_assert_eq!(member.apply(LogIndex(index), &step.command), model.apply(&step.command));
             member = member.after(chore);

@@ -68,7 +68,7 @@ pub fn key_value(record: &Record) -> KeyValue {
 
 /// The expected state of the store.
 #[derive(Clone, Debug)]
-pub struct Reference {
+pub struct ReferenceStore {
     pub model: Model,
     pub revision: i64,
     pub compacted: i64,
@@ -76,7 +76,7 @@ pub struct Reference {
     pub leases: BTreeMap<i64, (i64, i64)>,
 }
 
-impl Reference {
+impl ReferenceStore {
     /// Creates an empty model at revision 1.
     pub fn new() -> Self {
         Self {

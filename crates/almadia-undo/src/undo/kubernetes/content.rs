@@ -84,9 +84,9 @@ fn visit_uids(value: &mut Value, path: &mut Vec<String>, visit: &mut impl FnMut(
 }
 
 /// A stored value that is being edited.
-pub(super) struct Editor(pub Bytes);
+pub(super) struct ObjectEditor(pub Bytes);
 
-impl Editor {
+impl ObjectEditor {
     /// Sets a field, or removes it.
     pub fn set(&mut self, path: &[&str], value: Option<Value>) -> Result<(), DecodeError> {
         self.0 = edit(&self.0, path, value.as_ref())?.into();

@@ -8,7 +8,7 @@ pub(super) struct ObjectWrite {
     pub revision: i64,
     /// The key's create revision, or 0 for a removal.
     pub create_revision: i64,
-    pub phase: Phase,
+    pub phase: ObjectPhase,
     /// Whether the object was marked for deletion before this write.
     pub was_terminating: bool,
     /// Whether the write changes anything other than status and bookkeeping metadata.
@@ -26,7 +26,7 @@ pub(super) struct ObjectWrite {
 
 /// The state of an object after a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum ObjectPhase {
     #[default]
     Active,
     /// The object has a `deletionTimestamp`.
@@ -48,7 +48,7 @@ impl ObjectHistory {
     /// revision of the object that exists now, if any. `None` if the history misses that write.
     pub fn latest(&self, current: Option<i64>, includes_changes: bool) -> Option<(&ObjectWrite, bool)> {
         let last = self.writes.last()?;
-        if current != (last.phase != Phase::Removed).then_some(last.revision) {
+        if current != (last.phase != ObjectPhase::Removed).then_some(last.revision) {
             return None;
         }
         let mut lives = self.lives();
@@ -72,21 +72,21 @@ impl ObjectHistory {
         let life = self.lives().find(|life| life[0].revision <= revision)?;
         let last = life.iter().rfind(|write| write.revision <= revision)?;
         self.deletion_start(life)
-            .filter(|start| start.revision <= revision && last.phase != Phase::Active)
+            .filter(|start| start.revision <= revision && last.phase != ObjectPhase::Active)
     }
 
     /// Returns the writes of each incarnation of the object, newest incarnation first.
     fn lives(&self) -> impl Iterator<Item = &[ObjectWrite]> {
         let is_same_object = |one: &ObjectWrite, next: &ObjectWrite| {
-            one.phase != Phase::Removed
-                && (next.phase == Phase::Removed || one.create_revision == next.create_revision)
+            one.phase != ObjectPhase::Removed
+                && (next.phase == ObjectPhase::Removed || one.create_revision == next.create_revision)
         };
         self.writes.chunk_by(is_same_object).rev()
     }
 
     /// Returns the first write of this incarnation's last deletion, even if an undo cancelled it.
     fn deletion_start<'a>(&self, life: &'a [ObjectWrite]) -> Option<&'a ObjectWrite> {
-        let is_encrypted = life.iter().any(|write| write.phase == Phase::Unreadable);
+        let is_encrypted = life.iter().any(|write| write.phase == ObjectPhase::Unreadable);
         let Some(account) = self.account.as_ref().filter(|_| is_encrypted) else {
             return life
                 .iter()
@@ -97,16 +97,16 @@ impl ObjectHistory {
         };
         // The namespace controller deletes the default service account before it first updates the namespace, and nothing
         // creates the account again. The write before that deletion is therefore the one that set `deletionTimestamp`.
-        let removal = life.last().filter(|write| write.phase == Phase::Removed);
+        let removal = life.last().filter(|write| write.phase == ObjectPhase::Removed);
         let end = removal.map_or(i64::MAX, |write| write.revision);
         let last = account.iter().rfind(|write| write.revision <= end);
-        let emptied_at = last.filter(|write| write.phase == Phase::Removed)?.revision;
+        let emptied_at = last.filter(|write| write.phase == ObjectPhase::Removed)?.revision;
         life.iter().rfind(|write| write.revision <= emptied_at)
     }
 }
 
 fn is_deleting(write: &ObjectWrite) -> bool {
-    matches!(write.phase, Phase::Terminating | Phase::Removed)
+    matches!(write.phase, ObjectPhase::Terminating | ObjectPhase::Removed)
 }
 
 #[cfg(test)]
@@ -119,10 +119,10 @@ mod tests {
         let (mut writes, mut account, mut create_revision) = (Vec::new(), Vec::new(), 0);
         for (revision, letter) in (1..).zip(letters.chars()) {
             let phase = match letter {
-                'T' | 't' => Phase::Terminating,
-                'E' | 'e' => Phase::Unreadable,
-                'R' | 'd' => Phase::Removed,
-                _ => Phase::Active,
+                'T' | 't' => ObjectPhase::Terminating,
+                'E' | 'e' => ObjectPhase::Unreadable,
+                'R' | 'd' => ObjectPhase::Removed,
+                _ => ObjectPhase::Active,
             };
             create_revision = match letter {
                 'C' | 'E' => revision,

@@ -11,7 +11,7 @@ use almadia_kube::{DEFINITIONS, DecodeError, Layout, Metadata, NAMESPACES, Objec
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
-use crate::source::{Point, Source};
+use crate::source::{HistoryPoint, HistorySource};
 use crate::undo::spool::{Spool, SpoolWriter};
 use crate::undo::state::StateBuilder;
 
@@ -23,7 +23,7 @@ const ENDPOINTS_MARKS: [&str; 2] = [
 
 /// The objects that a plan considers: all cluster-scoped objects, and those in the selected namespaces.
 #[derive(Clone)]
-pub(super) struct Scope {
+pub(super) struct ObjectScope {
     pub layout: Layout,
     /// All keys of the API server, or the part of them that the user may read.
     pub range: KeyRange,
@@ -53,12 +53,12 @@ pub(super) struct Entry {
 /// An index of the objects in a scope. Clones share the stored values.
 #[derive(Clone)]
 pub(super) struct Inventory {
-    pub scope: Scope,
+    pub scope: ObjectScope,
     pub entries: BTreeMap<Bytes, Rc<Entry>>,
     values: Rc<RefCell<Spool<Bytes>>>,
 }
 
-impl Scope {
+impl ObjectScope {
     fn includes(&self, key: &[u8]) -> bool {
         let object = self.layout.parse(key).filter(|_| contains(&self.range, key));
         object.is_some_and(
@@ -124,7 +124,7 @@ impl Entry {
 
 impl Inventory {
     /// Creates an empty inventory.
-    pub fn new(scope: &Scope) -> Result<Self, CommandError> {
+    pub fn new(scope: &ObjectScope) -> Result<Self, CommandError> {
         let values = Rc::new(RefCell::new(SpoolWriter::new().finish()?));
         Ok(Self {
             scope: scope.clone(),
@@ -134,7 +134,11 @@ impl Inventory {
     }
 
     /// Reads the objects as they were at `point`.
-    pub async fn load(source: &Source<'_>, point: Point, scope: &Scope) -> Result<Self, CommandError> {
+    pub async fn load(
+        source: &HistorySource<'_>,
+        point: HistoryPoint,
+        scope: &ObjectScope,
+    ) -> Result<Self, CommandError> {
         // A snapshot has outdated versions of the excluded keys.
         let excluded = source.excluded(point).await?;
         let is_wanted =

@@ -11,10 +11,10 @@ use almadia_kube::{DecodeError, NAMESPACES, OwnerReference};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 
-use super::content::{self, Editor};
+use super::content::{self, ObjectEditor};
 use super::inventory::Entry;
-use super::planner::{Planner, Purpose, Verdict, Verdicts};
-use crate::undo::step::{Action, Step};
+use super::planner::{ObjectDecision, ObjectDecisions, Planner, WritePurpose};
+use crate::undo::step::{UndoAction, UndoStep};
 
 /// Resources that keep their UIDs: volumes are bound to claim UIDs, and signed tokens contain service account UIDs.
 const PINNED_RESOURCES: [&str; 2] = ["persistentvolumeclaims", "serviceaccounts"];
@@ -25,16 +25,16 @@ const RETAINED_ADVICE: &str = "Some owners keep their UIDs, because encrypted ob
     them. Restart kube-controller-manager, so that its garbage collector forgets that they were deleted.";
 
 /// The UIDs that objects will have once the plan is applied.
-pub(super) struct Links<'a> {
+pub(super) struct UidAssignments<'a> {
     planner: &'a Planner,
-    pub verdicts: Verdicts<'a>,
+    pub verdicts: ObjectDecisions<'a>,
     /// The new UIDs by key.
     pub renewed: HashMap<&'a Bytes, String>,
     /// Restored objects that may be affected by a stale entry in the garbage collector's `absentOwnerCache`.
     pub retained: HashSet<&'a Bytes>,
 }
 
-impl<'a> Links<'a> {
+impl<'a> UidAssignments<'a> {
     /// Assigns UIDs that are unique to this plan's `revision`, and adds writes to update surviving dependents.
     pub fn new(planner: &'a Planner, revision: i64) -> Result<Self, CommandError> {
         let mut links = Self {
@@ -59,14 +59,14 @@ impl<'a> Links<'a> {
             planner
                 .barred
                 .get(&entry.key)
-                .is_some_and(|step| step.action() == Action::Skip)
+                .is_some_and(|step| step.action() == UndoAction::Skip)
         };
         let opaque: HashSet<_> = encrypted
             .filter(|entry| !is_retired(entry))
             .map(|entry| &entry.namespace)
             .collect();
         for (key, verdict) in &links.verdicts {
-            let Verdict::Write(Purpose::Restore, entry) = verdict else {
+            let ObjectDecision::Write(WritePurpose::Restore, entry) = verdict else {
                 continue;
             };
             let is_pinned = PINNED_RESOURCES.contains(&&*entry.resource)
@@ -83,7 +83,7 @@ impl<'a> Links<'a> {
             if let Some(version) = links.survivor(current)? {
                 links
                     .verdicts
-                    .insert(&current.key, Verdict::Write(Purpose::Relink, version));
+                    .insert(&current.key, ObjectDecision::Write(WritePurpose::Relink, version));
             }
         }
         Ok(links)
@@ -92,7 +92,7 @@ impl<'a> Links<'a> {
     /// Returns the version to write if the object's reference to a restored owner is stale or was removed.
     fn survivor(&self, current: &'a Entry) -> Result<Option<&'a Entry>, CommandError> {
         let (planner, key) = (self.planner, &current.key);
-        let is_written = matches!(self.verdicts.get(key), Some(Verdict::Write(..)));
+        let is_written = matches!(self.verdicts.get(key), Some(ObjectDecision::Write(..)));
         if is_written || planner.outcome(&self.verdicts, key).is_none() || planner.barred.contains_key(key) {
             return Ok(None);
         }
@@ -101,11 +101,11 @@ impl<'a> Links<'a> {
                 .keys_by_uid
                 .get(&owner.uid)
                 .filter(|key| match self.verdicts.get(key) {
-                    Some(Verdict::Write(Purpose::Restore | Purpose::Cancel, _)) => true,
+                    Some(ObjectDecision::Write(WritePurpose::Restore | WritePurpose::Cancel, _)) => true,
                     _ => planner
                         .written
                         .get(*key)
-                        .is_some_and(|(purpose, _)| *purpose != Purpose::Revert),
+                        .is_some_and(|(purpose, _)| *purpose != WritePurpose::Revert),
                 })
         };
         // The collector removes the reference from a dependent that has another owner, or that is orphaned.
@@ -154,18 +154,24 @@ impl<'a> Links<'a> {
     }
 
     /// The step that writes this version of an object.
-    pub fn step(&self, purpose: Purpose, entry: &Entry) -> Result<Step, CommandError> {
+    pub fn step(&self, purpose: WritePurpose, entry: &Entry) -> Result<UndoStep, CommandError> {
         let (key, current) = (&entry.key, self.planner.current.get(&entry.key));
         let absent = Vec::from_iter(entry.owners().iter().filter(|owner| self.is_absent(owner)));
-        let value = match self.rewrite(Editor(entry.value()?), entry, &absent) {
+        let value = match self.rewrite(ObjectEditor(entry.value()?), entry, &absent) {
             Ok(value) => value,
-            Err(error) => return Ok(Step::new(key, Action::Fail, &format!("cannot edit it: {error}"))),
+            Err(error) => {
+                return Ok(UndoStep::new(
+                    key,
+                    UndoAction::Fail,
+                    &format!("cannot edit it: {error}"),
+                ));
+            }
         };
         let remarks = [
-            (purpose == Purpose::Cancel, "cancels its deletion"),
-            (purpose == Purpose::Relink, "links it to its restored owner"),
+            (purpose == WritePurpose::Cancel, "cancels its deletion"),
+            (purpose == WritePurpose::Relink, "links it to its restored owner"),
             (
-                purpose != Purpose::Cancel && entry.is_terminating(),
+                purpose != WritePurpose::Cancel && entry.is_terminating(),
                 "without its deletion mark",
             ),
             (self.renewed.contains_key(key), "with a new UID"),
@@ -183,25 +189,25 @@ impl<'a> Links<'a> {
             false => "",
         };
         let action = if current.is_some() {
-            Action::Revert
+            UndoAction::Revert
         } else {
-            Action::Restore
+            UndoAction::Restore
         };
         let shrinks = current
             .map(Entry::value)
             .transpose()?
             .is_some_and(|current| value.len() < current.len());
-        Ok(Step {
-            frees_space: shrinks && purpose == Purpose::Revert && entry.owners().is_empty(),
+        Ok(UndoStep {
+            frees_space: shrinks && purpose == WritePurpose::Revert && entry.owners().is_empty(),
             guard: current.map_or(0, |current| current.mod_revision),
             value,
-            ..Step::new(key, action, &Vec::from_iter(remarks.chain(lost)).join(", ")).advising(advice)
+            ..UndoStep::new(key, action, &Vec::from_iter(remarks.chain(lost)).join(", ")).advising(advice)
         })
     }
 
     fn rewrite(
         &self,
-        mut editor: Editor,
+        mut editor: ObjectEditor,
         entry: &Entry,
         absent: &[&OwnerReference],
     ) -> Result<Bytes, DecodeError> {

@@ -19,7 +19,7 @@ pub(super) mod undo_point;
 
 use std::collections::BTreeSet;
 
-use almadia_archive::point::Target;
+use almadia_archive::point::RequestedPoint;
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::{KeyRange, prefix_range};
@@ -28,15 +28,15 @@ use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use super::apply::is_denied;
-use super::request::Request;
+use super::request::UndoRequest;
 use super::revisions::visit_changes;
 use super::spool::Spool;
-use super::step::{Rules, Step};
+use super::step::{UndoPolicy, UndoStep};
 use super::{current_header, single};
-use crate::source::{Point, Source};
-use inventory::{Entry, Inventory, Scope};
-use planner::{Planner, Purpose};
-use round::Round;
+use crate::source::{HistoryPoint, HistorySource};
+use inventory::{Entry, Inventory, ObjectScope};
+use planner::{Planner, WritePurpose};
+use round::RestoreRound;
 
 /// A note on what is not restored, printed with every namespace plan.
 pub(super) const LIMITS: &str = "Only the objects come back. Volumes and load balancers that were really deleted are gone, a \
@@ -65,7 +65,7 @@ pub(super) struct ObjectPlan {
     planner: Planner,
     /// The revision of the planner's current state.
     revision: i64,
-    round: Round,
+    round: RestoreRound,
 }
 
 /// Returns the range that contains all of the API server's keys.
@@ -104,19 +104,19 @@ impl UndoTarget {
 impl ObjectPlan {
     /// Plans restoring the objects to `point`.
     pub async fn new(
-        source: &Source<'_>,
+        source: &HistorySource<'_>,
         cluster: &Cluster,
-        request: &Request<'_>,
-        point: Point,
+        request: &UndoRequest<'_>,
+        point: HistoryPoint,
         goal: UndoTarget,
-        rules: Rules,
+        rules: UndoPolicy,
     ) -> Result<Self, CommandError> {
         let layout = request.layout.clone();
         let range = match current_header(cluster, &registry(&layout)).await {
             Err(error) if is_denied(&error) => request.range(),
             outcome => outcome.map(|_| registry(&layout))?,
         };
-        let mut scope = Scope {
+        let mut scope = ObjectScope {
             layout,
             range,
             namespaces: Some(BTreeSet::new()),
@@ -146,25 +146,25 @@ impl ObjectPlan {
         catch_up(cluster, &mut planner.current, &mut revision).await?;
         planner.barred = readable::retired(cluster, &planner, &request.common.assume_readable).await?;
         Ok(Self {
-            round: Round::plan(&mut planner, revision)?,
+            round: RestoreRound::plan(&mut planner, revision)?,
             planner,
             revision,
         })
     }
 
     /// Returns the steps planned from the current state.
-    pub fn steps(&mut self) -> &mut Spool<Step> {
+    pub fn steps(&mut self) -> &mut Spool<UndoStep> {
         &mut self.round.steps
     }
 
     /// Whether this run has created the object.
     pub fn has_restored(&self, key: &Bytes) -> bool {
-        matches!(self.planner.written.get(key), Some((Purpose::Restore, _)))
+        matches!(self.planner.written.get(key), Some((WritePurpose::Restore, _)))
     }
 
     async fn replan(&mut self, cluster: &Cluster) -> Result<(), CommandError> {
         self.refresh(cluster).await?;
-        self.round = Round::plan(&mut self.planner, self.revision)?;
+        self.round = RestoreRound::plan(&mut self.planner, self.revision)?;
         Ok(())
     }
 
@@ -188,11 +188,11 @@ impl ObjectPlan {
 /// Reads the cluster at `revision`, or else at the current one if that is compacted. Returns the revision that it read.
 async fn load_live(
     cluster: &Cluster,
-    scope: &Scope,
+    scope: &ObjectScope,
     revision: i64,
 ) -> Result<(Inventory, i64), CommandError> {
-    let live = Source::Live(cluster);
-    let point = match live.resolve(Target::Revision(revision), None).await {
+    let live = HistorySource::Live(cluster);
+    let point = match live.resolve(RequestedPoint::Revision(revision), None).await {
         Ok(point) => point,
         Err(_) => live.latest().await?,
     };
@@ -211,7 +211,7 @@ async fn catch_up(
         changed.push(Bytes::copy_from_slice(&pair.key));
         state.record(pair)
     };
-    let outcome = visit_changes(&Source::Live(cluster), &range, *revision + 1..=now, record).await;
+    let outcome = visit_changes(&HistorySource::Live(cluster), &range, *revision + 1..=now, record).await;
     *revision = now;
     // After a compaction or a broken stream, the state is read again.
     if !matches!(outcome, Ok(true)) {

@@ -11,7 +11,7 @@ use super::inventory::{Entry, is_container};
 
 /// An object's position in the plan. The sort order is the write order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Placement {
+pub(super) struct PlanPosition {
     pub stage: u32,
     /// Objects of one group share a transaction.
     pub group: u64,
@@ -32,7 +32,7 @@ const DEPENDENT_STAGE: u32 = 6;
 const DEPTH_MAX: u32 = 16;
 
 /// Computes each object's position in the plan.
-pub(super) fn place(objects: &[&Entry], keys_by_uid: &HashMap<String, Bytes>) -> Vec<Placement> {
+pub(super) fn place(objects: &[&Entry], keys_by_uid: &HashMap<String, Bytes>) -> Vec<PlanPosition> {
     let indexes: HashMap<_, _> = objects.iter().map(|entry| &entry.key).zip(0..).collect();
     let owners_of = |entry: &&Entry| -> Vec<usize> {
         entry
@@ -87,12 +87,12 @@ pub(super) fn place(objects: &[&Entry], keys_by_uid: &HashMap<String, Bytes>) ->
         };
         let rank = (stage + u32::from(objects[at].is_automatic()), depths[at]);
         match is_joined && stage >= CUSTOM_STAGE && head(at).is_some() {
-            true => Placement {
+            true => PlanPosition {
                 stage: CUSTOM_STAGE,
                 group: 0,
                 rank,
             },
-            false => Placement { stage, group, rank },
+            false => PlanPosition { stage, group, rank },
         }
     };
     (0..objects.len()).map(placement).collect()

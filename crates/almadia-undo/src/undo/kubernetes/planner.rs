@@ -12,9 +12,9 @@ use super::UndoTarget;
 use super::content::{self, field, is_finalized_by_controller};
 use super::graph::OwnerGraph;
 use super::inventory::{Entry, Inventory};
-use super::readable::Definition;
+use super::readable::CrdVersions;
 use crate::undo::step::{
-    Action, CHANGED, CHANGED_AGAIN, CREATED_ADVICE, LOCK_ADVICE, LiveLeases, Rules, Step,
+    CHANGED, CHANGED_AGAIN, CREATED_ADVICE, LOCK_ADVICE, LiveLeasePolicy, UndoAction, UndoPolicy, UndoStep,
 };
 
 const OVERWRITE_ADVICE: &str =
@@ -30,7 +30,7 @@ const BINDINGS: [(&str, &str); 3] = [
 
 /// Why an object is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum WritePurpose {
     Restore,
     /// Cancels a deletion that is in progress.
     Cancel,
@@ -40,19 +40,19 @@ pub(super) enum Purpose {
 }
 
 /// The planner's decision for one object.
-pub(super) enum Verdict<'a> {
+pub(super) enum ObjectDecision<'a> {
     /// This version is written, once its references are adjusted.
-    Write(Purpose, &'a Entry),
-    Step(Step),
+    Write(WritePurpose, &'a Entry),
+    Step(UndoStep),
 }
 
 /// The decisions by key. Objects with nothing to report are omitted.
-pub(super) type Verdicts<'a> = BTreeMap<&'a Bytes, Verdict<'a>>;
+pub(super) type ObjectDecisions<'a> = BTreeMap<&'a Bytes, ObjectDecision<'a>>;
 
 /// The inputs from which a plan is computed.
 pub(super) struct Planner {
     pub goal: UndoTarget,
-    pub rules: Rules,
+    pub rules: UndoPolicy,
     /// The objects at the target revision, at planning time, and now.
     pub earlier: Inventory,
     pub planned: Inventory,
@@ -63,14 +63,14 @@ pub(super) struct Planner {
     /// Maps every observed or assigned UID to its object's key.
     pub keys_by_uid: HashMap<String, Bytes>,
     /// The objects that this run has restored, with the purpose and revision of their last write.
-    pub written: HashMap<Bytes, (Purpose, i64)>,
+    pub written: HashMap<Bytes, (WritePurpose, i64)>,
     /// The objects that must not be written, each with a step that gives the reason.
-    pub barred: HashMap<Bytes, Step>,
+    pub barred: HashMap<Bytes, UndoStep>,
 }
 
 impl Planner {
     /// Creates a planner and selects the objects to undo. The current state is initialized from `planned`.
-    pub fn new(goal: UndoTarget, rules: Rules, earlier: Inventory, planned: Inventory) -> Self {
+    pub fn new(goal: UndoTarget, rules: UndoPolicy, earlier: Inventory, planned: Inventory) -> Self {
         let graph = OwnerGraph::new(&earlier);
         let selected = match &goal {
             UndoTarget::Keys(keys) => keys.clone(),
@@ -99,12 +99,12 @@ impl Planner {
     }
 
     /// Decides the action for every selected object.
-    pub fn verdicts(&self) -> Result<Verdicts<'_>, CommandError> {
-        let mut verdicts = Verdicts::new();
+    pub fn verdicts(&self) -> Result<ObjectDecisions<'_>, CommandError> {
+        let mut verdicts = ObjectDecisions::new();
         for key in &self.selected {
             let verdict = match (self.earlier.get(key), self.current.get(key)) {
                 (None, None) => None,
-                (None, Some(current)) => Some(Verdict::Step(self.judge_created(current)?)),
+                (None, Some(current)) => Some(ObjectDecision::Step(self.judge_created(current)?)),
                 (Some(earlier), Some(current)) if !current.is_terminating() => {
                     self.judge_existing(earlier, current)?
                 }
@@ -122,10 +122,10 @@ impl Planner {
     }
 
     /// The version of an object that exists after the plan is applied, and is not being deleted.
-    pub fn outcome<'a>(&'a self, verdicts: &Verdicts<'a>, key: &Bytes) -> Option<&'a Entry> {
+    pub fn outcome<'a>(&'a self, verdicts: &ObjectDecisions<'a>, key: &Bytes) -> Option<&'a Entry> {
         match verdicts.get(key) {
-            Some(Verdict::Write(_, entry)) => Some(entry),
-            Some(Verdict::Step(step)) if step.is_write() => None,
+            Some(ObjectDecision::Write(_, entry)) => Some(entry),
+            Some(ObjectDecision::Step(step)) if step.is_write() => None,
             _ => self.current.get(key).filter(|entry| !entry.is_terminating()),
         }
     }
@@ -137,19 +137,19 @@ impl Planner {
         self.goal.named_key() == Some(key) && !is_regenerated || self.written.contains_key(key)
     }
 
-    fn judge_created(&self, current: &Entry) -> Result<Step, CommandError> {
+    fn judge_created(&self, current: &Entry) -> Result<UndoStep, CommandError> {
         let key = &current.key;
         Ok(if !self.rules.deletes_created {
-            Step::new(key, Action::Keep, "created since").advising(CREATED_ADVICE)
+            UndoStep::new(key, UndoAction::Keep, "created since").advising(CREATED_ADVICE)
         } else if let Some(step) = self.protection(current) {
             step
         } else if self.has_changed(current)? {
-            Step::new(key, Action::Conflict, CHANGED)
+            UndoStep::new(key, UndoAction::Conflict, CHANGED)
         } else {
-            Step {
+            UndoStep {
                 guard: current.mod_revision,
                 frees_space: true,
-                ..Step::new(key, Action::Delete, "")
+                ..UndoStep::new(key, UndoAction::Delete, "")
             }
         })
     }
@@ -159,34 +159,34 @@ impl Planner {
         &self,
         earlier: &'a Entry,
         current: Option<&'a Entry>,
-    ) -> Result<Verdict<'a>, CommandError> {
+    ) -> Result<ObjectDecision<'a>, CommandError> {
         let key = &earlier.key;
-        let leave = |action, reason| Ok(Verdict::Step(Step::new(key, action, reason)));
+        let leave = |action, reason| Ok(ObjectDecision::Step(UndoStep::new(key, action, reason)));
         let is_mark_unwanted = match &self.goal {
             UndoTarget::Keys(keys) => current.is_none() || keys.len() == 1,
             UndoTarget::Named(named) => !self.earlier.is_intact(&named.key),
         };
         if let Some(step) = self.obstacle(earlier) {
-            return Ok(Verdict::Step(step));
+            return Ok(ObjectDecision::Step(step));
         }
         match current {
             _ if earlier.is_terminating() && !is_mark_unwanted => {
-                leave(Action::Skip, "it was already being deleted")
+                leave(UndoAction::Skip, "it was already being deleted")
             }
-            _ if !self.doomed.contains(key) => leave(Action::Conflict, "deleted after the plan was made"),
-            None => Ok(Verdict::Write(Purpose::Restore, earlier)),
+            _ if !self.doomed.contains(key) => leave(UndoAction::Conflict, "deleted after the plan was made"),
+            None => Ok(ObjectDecision::Write(WritePurpose::Restore, earlier)),
             Some(current)
                 if current.resource == "pods" && field(&current.value()?, "/spec/nodeName").is_string() =>
             {
                 leave(
-                    Action::Fail,
+                    UndoAction::Fail,
                     "its kubelet is stopping it; repeat the command when it is gone",
                 )
             }
             Some(current) if irreversible(earlier, current)?.is_some() => {
-                Ok(Verdict::Write(Purpose::Cancel, current))
+                Ok(ObjectDecision::Write(WritePurpose::Cancel, current))
             }
-            Some(_) => Ok(Verdict::Write(Purpose::Cancel, earlier)),
+            Some(_) => Ok(ObjectDecision::Write(WritePurpose::Cancel, earlier)),
         }
     }
 
@@ -194,9 +194,9 @@ impl Planner {
         &self,
         earlier: &'a Entry,
         current: &Entry,
-    ) -> Result<Option<Verdict<'a>>, CommandError> {
+    ) -> Result<Option<ObjectDecision<'a>>, CommandError> {
         let (key, old, new) = (&earlier.key, earlier.value()?, current.value()?);
-        let step = |action, reason: &str| Step::new(key, action, reason);
+        let step = |action, reason: &str| UndoStep::new(key, action, reason);
         // A pass of the namespace controller that outlasts a cancellation ends by removing its finalizer.
         if earlier.resource == NAMESPACES
             && (is_finalized_by_controller(&old)
@@ -205,38 +205,38 @@ impl Planner {
             && field(&new, "/spec").is_object()
             && !self.barred.contains_key(key)
         {
-            return Ok(Some(Verdict::Write(Purpose::Cancel, earlier)));
+            return Ok(Some(ObjectDecision::Write(WritePurpose::Cancel, earlier)));
         }
         let is_same = content::is_same(&old, &new);
         if let Some((purpose, revision)) = self.written.get(key) {
             // Controllers fill in restored objects and scale their dependents, which loses nothing.
             let is_edited =
-                *purpose == Purpose::Revert && !current.is_encrypted() && current.owners().is_empty();
+                *purpose == WritePurpose::Revert && !current.is_encrypted() && current.owners().is_empty();
             let is_lost =
                 !is_same && !earlier.is_automatic() && (is_edited || current.create_revision > *revision);
-            return Ok(is_lost.then(|| Verdict::Step(step(Action::Conflict, CHANGED_AGAIN))));
+            return Ok(is_lost.then(|| ObjectDecision::Step(step(UndoAction::Conflict, CHANGED_AGAIN))));
         }
         let is_named = self.goal.named_key().is_some();
-        Ok(Some(Verdict::Step(if old == new && !is_named {
+        Ok(Some(ObjectDecision::Step(if old == new && !is_named {
             return Ok(None);
         } else if old == new || is_same && is_named {
-            step(Action::Keep, "it exists")
+            step(UndoAction::Keep, "it exists")
         } else if is_same && !self.rules.overwrites {
-            step(Action::Keep, "only its status or bookkeeping differs").advising(OVERWRITE_ADVICE)
+            step(UndoAction::Keep, "only its status or bookkeeping differs").advising(OVERWRITE_ADVICE)
         } else if let Some(step) = self.obstacle(earlier) {
             step
         } else if !self.rules.overwrites && !self.goal.reverts(earlier, current) {
             let is_newcomer = self.planned.get(key).is_none() && earlier.uid() != current.uid();
             match is_newcomer && !earlier.is_automatic() && earlier.owners().is_empty() {
-                true => step(Action::Conflict, CHANGED),
-                false => step(Action::Keep, "it exists with other content").advising(OVERWRITE_ADVICE),
+                true => step(UndoAction::Conflict, CHANGED),
+                false => step(UndoAction::Keep, "it exists with other content").advising(OVERWRITE_ADVICE),
             }
         } else if let Some(reason) = irreversible(earlier, current)? {
-            step(Action::Fail, &reason)
+            step(UndoAction::Fail, &reason)
         } else if self.has_changed(current)? {
-            step(Action::Conflict, CHANGED)
+            step(UndoAction::Conflict, CHANGED)
         } else {
-            return Ok(Some(Verdict::Write(Purpose::Revert, earlier)));
+            return Ok(Some(ObjectDecision::Write(WritePurpose::Revert, earlier)));
         })))
     }
 
@@ -253,10 +253,10 @@ impl Planner {
     }
 
     /// Returns the step to report if the object is protected from writes and deletion.
-    fn protection(&self, entry: &Entry) -> Option<Step> {
-        let skip = |reason| Step::new(&entry.key, Action::Skip, reason);
+    fn protection(&self, entry: &Entry) -> Option<UndoStep> {
+        let skip = |reason| UndoStep::new(&entry.key, UndoAction::Skip, reason);
         match &*entry.resource {
-            "leases" if self.rules.live_leases == LiveLeases::Skip => {
+            "leases" if self.rules.live_leases == LiveLeasePolicy::Skip => {
                 Some(skip("a Lease is left to its holder").advising(LOCK_ADVICE))
             }
             "ranges" => Some(skip("the API server maintains it")),
@@ -265,7 +265,7 @@ impl Planner {
     }
 
     /// Returns the step to report if the earlier version must not be restored.
-    fn obstacle(&self, earlier: &Entry) -> Option<Step> {
+    fn obstacle(&self, earlier: &Entry) -> Option<UndoStep> {
         let is_named = self.goal.named_key() == Some(&earlier.key);
         let reason = match &earlier.metadata {
             Ok(_) if earlier.is_regenerated => "its controller creates a new one",
@@ -275,14 +275,17 @@ impl Planner {
             Ok(_) | Err(DecodeError::Encrypted { .. }) => return self.protection(earlier),
             Err(_) => "the API server could not decode it",
         };
-        Some(Step::new(&earlier.key, Action::Skip, reason))
+        Some(UndoStep::new(&earlier.key, UndoAction::Skip, reason))
     }
 
     /// Skips objects whose namespace is missing, whose CRD is missing or incompatible, or whose owner was skipped.
-    fn unsupported<'a>(&'a self, verdicts: &Verdicts<'a>) -> Result<Verdicts<'a>, CommandError> {
-        let (mut skipped, mut definitions) = (Verdicts::new(), HashMap::new());
+    fn unsupported<'a>(
+        &'a self,
+        verdicts: &ObjectDecisions<'a>,
+    ) -> Result<ObjectDecisions<'a>, CommandError> {
+        let (mut skipped, mut definitions) = (ObjectDecisions::new(), HashMap::new());
         for (key, verdict) in verdicts {
-            let Verdict::Write(purpose, entry) = verdict else {
+            let ObjectDecision::Write(purpose, entry) = verdict else {
                 continue;
             };
             let mut owners = entry
@@ -291,8 +294,8 @@ impl Planner {
                 .map(|owner| self.keys_by_uid.get(&owner.uid));
             let is_skipped = |key| self.selected.contains(key) && self.outcome(verdicts, key).is_none();
             let is_orphan = owners.len() > 0 && owners.all(|owner| owner.is_some_and(is_skipped));
-            let mut reason =
-                (is_orphan && *purpose != Purpose::Revert).then(|| "its owner is not restored".to_owned());
+            let mut reason = (is_orphan && *purpose != WritePurpose::Revert)
+                .then(|| "its owner is not restored".to_owned());
             for key in &entry.containers {
                 let Some(former) = self.earlier.get(key).or(self.current.get(key)) else {
                     continue;
@@ -307,20 +310,25 @@ impl Planner {
                     continue;
                 };
                 if !definitions.contains_key(key) {
-                    definitions.insert(key, Definition::new(&container.value()?, &former.value()?));
+                    definitions.insert(key, CrdVersions::new(&container.value()?, &former.value()?));
                 }
                 reason = definitions[key]
                     .as_ref()
                     .and_then(|definition| definition.objection(entry))
                     .or(reason);
             }
-            skipped.extend(reason.map(|reason| (*key, Verdict::Step(Step::new(key, Action::Skip, &reason)))));
+            skipped.extend(reason.map(|reason| {
+                (
+                    *key,
+                    ObjectDecision::Step(UndoStep::new(key, UndoAction::Skip, &reason)),
+                )
+            }));
         }
         Ok(skipped)
     }
 
     /// Lists missing objects with unreadable owner references, which may be dependents of the named object.
-    fn possible_dependents(&self) -> impl Iterator<Item = (&Bytes, Verdict<'_>)> {
+    fn possible_dependents(&self) -> impl Iterator<Item = (&Bytes, ObjectDecision<'_>)> {
         let has_dependents = matches!(&self.goal, UndoTarget::Named(named) if named.has_dependents);
         let is_missing = |key| !self.selected.contains(key) && self.current.get(key).is_none();
         let suspects = self
@@ -328,12 +336,12 @@ impl Planner {
             .iter()
             .filter(move |entry| has_dependents && entry.is_encrypted() && is_missing(&entry.key));
         suspects.map(|entry| {
-            let step = Step::new(
+            let step = UndoStep::new(
                 &entry.key,
-                Action::Skip,
+                UndoAction::Skip,
                 "it is encrypted at rest, and may have been a dependent",
             );
-            (&entry.key, Verdict::Step(step.advising(ENCRYPTED_ADVICE)))
+            (&entry.key, ObjectDecision::Step(step.advising(ENCRYPTED_ADVICE)))
         })
     }
 }
@@ -342,7 +350,7 @@ impl Planner {
 fn irreversible(earlier: &Entry, current: &Entry) -> Result<Option<String>, CommandError> {
     let (old, new) = (earlier.value()?, current.value()?);
     if earlier.resource == DEFINITIONS {
-        let version = Definition::new(&old, &new).and_then(|definition| definition.missing_version);
+        let version = CrdVersions::new(&old, &new).and_then(|definition| definition.missing_version);
         return Ok(
             version.map(|version| format!("objects may be stored in the version {version}, which it lacked"))
         );

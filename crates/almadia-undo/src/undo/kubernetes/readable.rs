@@ -15,10 +15,10 @@ use serde_json::Value;
 use super::content::field;
 use super::inventory::Entry;
 use super::planner::Planner;
-use crate::source::pager::Pager;
+use crate::source::pager::RangePager;
 use crate::undo::apply::is_denied;
 use crate::undo::shell_word;
-use crate::undo::step::{Action, Step};
+use crate::undo::step::{UndoAction, UndoStep};
 
 /// The EncryptionConfiguration provider name for unencrypted objects.
 const PLAIN: &str = "identity";
@@ -28,7 +28,7 @@ pub(super) async fn retired(
     cluster: &Cluster,
     planner: &Planner,
     assumed: &[String],
-) -> Result<HashMap<Bytes, Step>, CommandError> {
+) -> Result<HashMap<Bytes, UndoStep>, CommandError> {
     let (mut verdicts, mut skipped) = (HashMap::new(), HashMap::new());
     for entry in planner.selected.iter().filter_map(|key| planner.earlier.get(key)) {
         let format = format_of(&entry.resource, &entry.metadata);
@@ -46,9 +46,12 @@ pub(super) async fn retired(
             "storage format"
         };
         let (action, reason) = match verdicts[&case] {
-            Some(false) => (Action::Skip, format!("its {what} {format} is no longer in use")),
+            Some(false) => (
+                UndoAction::Skip,
+                format!("its {what} {format} is no longer in use"),
+            ),
             None if format != PLAIN => (
-                Action::Fail,
+                UndoAction::Fail,
                 format!("no stored object shows that its {what} {format} is still in use"),
             ),
             _ => continue,
@@ -57,7 +60,7 @@ pub(super) async fn retired(
         let advice = format!("If the API server can still read {word}, add --assume-readable {word}.");
         skipped.insert(
             entry.key.clone(),
-            Step::new(&entry.key, action, &reason).advising(&advice),
+            UndoStep::new(&entry.key, action, &reason).advising(&advice),
         );
     }
     Ok(skipped)
@@ -85,7 +88,7 @@ async fn is_used(
     format: &str,
 ) -> Result<Option<bool>, CommandError> {
     let (mut pager, mut is_used) = (
-        Pager::new(cluster, &prefix_range(directory.as_bytes()), 0, false),
+        RangePager::new(cluster, &prefix_range(directory.as_bytes()), 0, false),
         None,
     );
     while is_used != Some(true) {
@@ -103,13 +106,13 @@ async fn is_used(
 }
 
 /// The API versions that a CRD supports, checked against the `storedVersions` of another revision of that CRD.
-pub(super) struct Definition {
+pub(super) struct CrdVersions {
     kind: Kind,
     /// A stored API version that this definition does not support, if any.
     pub missing_version: Option<String>,
 }
 
-impl Definition {
+impl CrdVersions {
     /// Parses a definition, or returns `None` if it is unreadable.
     pub fn new(value: &[u8], other: &[u8]) -> Option<Self> {
         let (kind, stored) = (

@@ -7,11 +7,11 @@ use almadia_kube::DEFINITIONS;
 use bytes::Bytes;
 
 use super::inventory::is_container;
-use super::links::Links;
+use super::links::UidAssignments;
 use super::order;
-use super::planner::{Planner, Purpose, Verdict};
+use super::planner::{ObjectDecision, Planner, WritePurpose};
 use crate::undo::spool::{Spool, SpoolWriter};
-use crate::undo::step::{Action, Step};
+use crate::undo::step::{UndoAction, UndoStep};
 
 /// Delay for API servers to start serving a restored definition. Until then, the garbage collector treats its objects
 /// as deleted.
@@ -20,15 +20,15 @@ const DEFINITION_PAUSE_MS: u64 = 2000;
 const RETAINED_PAUSE_MS: u64 = 1000;
 
 /// The steps of one attempt to restore the earlier state.
-pub(super) struct Round {
-    pub steps: Spool<Step>,
+pub(super) struct RestoreRound {
+    pub steps: Spool<UndoStep>,
     pub has_writes: bool,
-    pub purposes: HashMap<Bytes, Purpose>,
+    pub purposes: HashMap<Bytes, WritePurpose>,
     /// Whether a controller may delete the written objects long after the write.
     pub is_exposed: bool,
 }
 
-impl Round {
+impl RestoreRound {
     /// Plans a round from the planner's current state, which was read at `revision`.
     pub fn plan(planner: &mut Planner, revision: i64) -> Result<Self, CommandError> {
         let uids = planner
@@ -36,12 +36,12 @@ impl Round {
             .iter()
             .filter_map(|entry| Some((entry.uid()?.to_owned(), entry.key.clone())));
         planner.keys_by_uid.extend(uids);
-        let links = Links::new(planner, revision)?;
+        let links = UidAssignments::new(planner, revision)?;
         let (mut steps, mut has_writes, mut is_exposed) =
             (SpoolWriter::new(), false, !links.retained.is_empty());
-        let mut push = |mut step: Step| {
-            if step.action() == Action::Skip && planner.is_essential(&step.key) {
-                step.set_action(Action::Fail);
+        let mut push = |mut step: UndoStep| {
+            if step.action() == UndoAction::Skip && planner.is_essential(&step.key) {
+                step.set_action(UndoAction::Fail);
             }
             has_writes |= step.is_write();
             steps.push(&step.noting_archive_end(planner.rules.archive_end))
@@ -49,11 +49,11 @@ impl Round {
         let (mut objects, mut purposes) = (Vec::new(), HashMap::new());
         for (verdict, group) in links.verdicts.values().zip(1..) {
             match verdict {
-                Verdict::Step(step) => push(Step {
+                ObjectDecision::Step(step) => push(UndoStep {
                     group,
                     ..step.clone()
                 })?,
-                Verdict::Write(purpose, entry) => {
+                ObjectDecision::Write(purpose, entry) => {
                     objects.push(*entry);
                     purposes.insert(entry.key.clone(), *purpose);
                 }
@@ -69,9 +69,9 @@ impl Round {
             let purpose = purposes[&entry.key];
             // The controller that empties a namespace or a definition finishes its pass despite a cancellation.
             is_exposed |=
-                is_container(&entry.resource) && (purpose == Purpose::Cancel || entry.is_encrypted());
+                is_container(&entry.resource) && (purpose == WritePurpose::Cancel || entry.is_encrypted());
             let step = links.step(purpose, entry)?;
-            push(Step {
+            push(UndoStep {
                 stage: if step.frees_space { 0 } else { placement.stage },
                 group: placement.group,
                 pause_ms: if entry.resource == DEFINITIONS {

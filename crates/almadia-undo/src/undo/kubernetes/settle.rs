@@ -9,10 +9,10 @@ use almadia_client::output::tell_line;
 use bytes::Bytes;
 
 use super::ObjectPlan;
-use super::planner::Purpose;
+use super::planner::WritePurpose;
 use crate::undo::apply;
 use crate::undo::report::Reporter;
-use crate::undo::step::{Action, Step};
+use crate::undo::step::{UndoAction, UndoStep};
 
 /// Time without deletions after which the restored objects are considered stable.
 const QUIET: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const OBJECT_WRITES_MAX: u32 = 5;
 const ROUNDS_MAX: usize = 30;
 
 /// For each object that this run has written: the reported action, and the number of writes.
-type ReportedActions = HashMap<Bytes, (Action, u32)>;
+type ReportedActions = HashMap<Bytes, (UndoAction, u32)>;
 
 impl ObjectPlan {
     /// Applies rounds until no object has been deleted for the `settle` period, and reports each object.
@@ -59,10 +59,10 @@ impl ObjectPlan {
         self.round.steps.seek(0)?;
         while let Some(mut step) = self.round.steps.read()? {
             if step.is_write() {
-                step = step.instead(Action::Fail, "other clients keep changing it");
+                step = step.instead(UndoAction::Fail, "other clients keep changing it");
             }
             match reported.get(&step.key) {
-                Some(_) if step.action() == Action::Keep && step.advice.is_empty() => continue,
+                Some(_) if step.action() == UndoAction::Keep && step.advice.is_empty() => continue,
                 Some((action, _)) => reporter.retract(*action),
                 None => {}
             }
@@ -81,12 +81,12 @@ impl ObjectPlan {
     ) -> Result<bool, CommandError> {
         let (planner, purposes, mut is_complete) = (&mut self.planner, &self.round.purposes, true);
         let expired_leases = planner.rules.expired_leases;
-        let mut report = |step: &Step, revision: Option<i64>| {
+        let mut report = |step: &UndoStep, revision: Option<i64>| {
             let (mut step, purpose) = (step.clone(), purposes.get(&step.key).copied());
             let key = Bytes::copy_from_slice(&step.key);
-            if !step.is_write() && step.action() != Action::Done {
+            if !step.is_write() && step.action() != UndoAction::Done {
                 is_complete &= purpose.is_none();
-                if step.action() == Action::Fail && purpose.is_some() {
+                if step.action() == UndoAction::Fail && purpose.is_some() {
                     planner.barred.insert(key, step);
                 }
                 return Ok(());
@@ -95,18 +95,19 @@ impl ObjectPlan {
             if let Some((action, _)) = previous {
                 reporter.retract(action);
                 match step.action() {
-                    Action::Restore => "it was deleted again".clone_into(&mut step.reason),
+                    UndoAction::Restore => "it was deleted again".clone_into(&mut step.reason),
                     _ => step.set_action(action),
                 }
             }
-            let count = previous.map_or(0, |(_, count)| count) + u32::from(purpose != Some(Purpose::Relink));
+            let count =
+                previous.map_or(0, |(_, count)| count) + u32::from(purpose != Some(WritePurpose::Relink));
             if count == OBJECT_WRITES_MAX {
                 let reason = format!("it was deleted again after each of {count} writes");
                 planner
                     .barred
-                    .insert(key.clone(), Step::new(&key, Action::Fail, &reason));
+                    .insert(key.clone(), UndoStep::new(&key, UndoAction::Fail, &reason));
             }
-            if let Some(purpose) = purpose.filter(|purpose| *purpose != Purpose::Relink) {
+            if let Some(purpose) = purpose.filter(|purpose| *purpose != WritePurpose::Relink) {
                 planner
                     .written
                     .insert(key.clone(), (purpose, revision.unwrap_or(i64::MAX)));

@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 
 use super::content::field;
 use super::*;
-use crate::undo::step::{Action, ExpiredLeases, LiveLeases};
+use crate::undo::step::{ExpiredLeasePolicy, LiveLeasePolicy, UndoAction};
 
-const RULES: Rules = Rules {
+const RULES: UndoPolicy = UndoPolicy {
     deletes_created: false,
-    expired_leases: ExpiredLeases::Skip,
-    live_leases: LiveLeases::Skip,
+    expired_leases: ExpiredLeasePolicy::Skip,
+    live_leases: LiveLeasePolicy::Skip,
     overwrites: false,
     archive_end: None,
     plan_revision: 1,
@@ -71,7 +71,7 @@ fn definition(version: &str) -> String {
 /// Creates a planner for the object `root`, or for all keys if `root` is empty.
 fn undo(root: &str, earlier: &[&str], current: &[&str]) -> Planner {
     let layout = Layout::new("/registry");
-    let scope = Scope {
+    let scope = ObjectScope {
         range: registry(&layout),
         layout,
         namespaces: None,
@@ -94,10 +94,10 @@ fn undo(root: &str, earlier: &[&str], current: &[&str]) -> Planner {
 
 impl Planner {
     /// Applies one round to the current state.
-    fn run(&mut self, revision: i64) -> Vec<Step> {
-        let mut round = Round::plan(self, revision).unwrap();
+    fn run(&mut self, revision: i64) -> Vec<UndoStep> {
+        let mut round = RestoreRound::plan(self, revision).unwrap();
         let steps = Vec::from_iter(std::iter::from_fn(|| round.steps.read().unwrap()));
-        for Step { key, value, .. } in steps.iter().filter(|step| step.is_write()).cloned() {
+        for UndoStep { key, value, .. } in steps.iter().filter(|step| step.is_write()).cloned() {
             self.written.insert(key.clone(), (round.purposes[&key], revision));
             self.current
                 .record(&KeyValue {
@@ -114,7 +114,10 @@ impl Planner {
     /// Runs a round and returns `ACTION NAME` for each step. Asserts that no writes remain.
     fn actions(&mut self, revision: i64) -> String {
         let steps = self.run(revision);
-        assert!(!Round::plan(self, revision + 1).unwrap().has_writes, "{steps:?}");
+        assert!(
+            !RestoreRound::plan(self, revision + 1).unwrap().has_writes,
+            "{steps:?}"
+        );
         Vec::from_iter(
             steps
                 .iter()
@@ -131,7 +134,7 @@ impl Planner {
 /// The restored names in order: `+` joins a transaction, and `|` separates stages.
 fn order(lines: &[&str]) -> String {
     let mut steps = undo("", lines, &[]).run(1);
-    steps.retain(|step| step.action() == Action::Restore);
+    steps.retain(|step| step.action() == UndoAction::Restore);
     let mut text = name(&steps[0].key).to_owned();
     for (before, step) in steps.iter().zip(&steps[1..]) {
         text += match (before.stage == step.stage, before.group == step.group) {

@@ -12,13 +12,13 @@ use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
-use super::deletion::{ObjectHistory, ObjectWrite, Phase};
+use super::deletion::{ObjectHistory, ObjectPhase, ObjectWrite};
 use super::inventory::{containers, is_container};
 use super::{NamedObject, content};
 use crate::history::render::author_text;
-use crate::source::pager::Pager;
-use crate::source::{Item, Query, Source};
-use crate::undo::request::{Request, describe};
+use crate::source::pager::RangePager;
+use crate::source::{HistoryItem, HistoryQuery, HistorySource};
+use crate::undo::request::{UndoRequest, describe};
 use crate::undo::revisions::query;
 use crate::undo::single;
 
@@ -35,22 +35,22 @@ pub(in crate::undo) struct UndoPoint {
 }
 
 /// Indicates that the object's latest event is not in the history. Contains the current object, if any.
-struct NotFound(Option<KeyValue>);
+struct EventNotFound(Option<KeyValue>);
 
 /// Searches the history up to `revision` for an undo point.
-pub(in crate::undo) struct Search<'a> {
-    pub source: &'a Source<'a>,
+pub(in crate::undo) struct UndoPointFinder<'a> {
+    pub source: &'a HistorySource<'a>,
     pub cluster: &'a Cluster,
-    pub request: &'a Request<'a>,
+    pub request: &'a UndoRequest<'a>,
     pub revision: i64,
 }
 
-impl Search<'_> {
+impl UndoPointFinder<'_> {
     /// Finds the undo point. Fails if the latest event is missing, since an older one would restore stale objects.
     pub async fn find(&self, named: &NamedObject) -> Result<UndoPoint, CommandError> {
         self.try_find(named)
             .await?
-            .map_err(|NotFound(current)| self.not_found(named, current.as_ref()))
+            .map_err(|EventNotFound(current)| self.not_found(named, current.as_ref()))
     }
 
     /// Returns the point just before the object's deletion, if the deletion is its latest event.
@@ -62,8 +62,8 @@ impl Search<'_> {
             .filter(|moment| moment.is_deletion))
     }
 
-    async fn try_find(&self, named: &NamedObject) -> Result<Result<UndoPoint, NotFound>, CommandError> {
-        let current = Pager::new(self.cluster, &single(&named.key), self.revision, false)
+    async fn try_find(&self, named: &NamedObject) -> Result<Result<UndoPoint, EventNotFound>, CommandError> {
+        let current = RangePager::new(self.cluster, &single(&named.key), self.revision, false)
             .next()
             .await?;
         let history = self.history(&named.key).await?;
@@ -82,7 +82,7 @@ impl Search<'_> {
             !named.is_deletion_only && !is_opaque,
         );
         let Some((start, is_deletion)) = event else {
-            return Ok(Err(NotFound(current)));
+            return Ok(Err(EventNotFound(current)));
         };
         let later = history
             .writes
@@ -171,8 +171,10 @@ impl Search<'_> {
             object.name == owner.name && [None, namespace].contains(&object.namespace)
         };
         let (range, mut keys) = (prefix_range(layout.directory(group).as_bytes()), BTreeSet::new());
-        let collect = |item: Item<'_>| {
-            let Item::Revision(revision) = item else { return };
+        let collect = |item: HistoryItem<'_>| {
+            let HistoryItem::Revision(revision) = item else {
+                return;
+            };
             let pairs = revision.changes.iter().filter_map(|change| change.kv.as_ref());
             keys.extend(
                 pairs
@@ -181,7 +183,7 @@ impl Search<'_> {
             );
         };
         self.scan(
-            Query {
+            HistoryQuery {
                 values: false,
                 ..query(&range, 0..=i64::MAX)
             },
@@ -193,7 +195,7 @@ impl Search<'_> {
 
     async fn history(&self, key: &Bytes) -> Result<ObjectHistory, CommandError> {
         let (layout, writes) = (&self.request.layout, self.writes(key).await?);
-        let is_encrypted = writes.iter().any(|write| write.phase == Phase::Unreadable);
+        let is_encrypted = writes.iter().any(|write| write.phase == ObjectPhase::Unreadable);
         let account = match layout
             .parse(key)
             .filter(|object| object.resource == NAMESPACES && is_encrypted)
@@ -209,11 +211,11 @@ impl Search<'_> {
 
     async fn writes(&self, key: &Bytes) -> Result<Vec<ObjectWrite>, CommandError> {
         let (mut writes, mut timeline) = (Vec::<ObjectWrite>::new(), None);
-        let collect = |item: Item<'_>| {
+        let collect = |item: HistoryItem<'_>| {
             match (item, writes.last_mut()) {
-                (Item::Timeline(number), _) => timeline = Some(number),
-                (Item::Notice(notice), Some(last)) => last.notices.push(notice.to_owned()),
-                (Item::Revision(revision), _) => {
+                (HistoryItem::Timeline(number), _) => timeline = Some(number),
+                (HistoryItem::Notice(notice), Some(last)) => last.notices.push(notice.to_owned()),
+                (HistoryItem::Revision(revision), _) => {
                     writes.extend(
                         revision
                             .changes
@@ -228,7 +230,7 @@ impl Search<'_> {
             }
         };
         self.scan(
-            Query {
+            HistoryQuery {
                 previous: true,
                 ..query(&single(key), 0..=i64::MAX)
             },
@@ -239,26 +241,32 @@ impl Search<'_> {
     }
 
     /// Scans the archive, if any, followed by the cluster's newer history.
-    async fn scan(&self, mut query: Query, mut visit: impl FnMut(Item<'_>)) -> Result<(), CommandError> {
-        let mut visit = |item: Item<'_>| {
+    async fn scan(
+        &self,
+        mut query: HistoryQuery,
+        mut visit: impl FnMut(HistoryItem<'_>),
+    ) -> Result<(), CommandError> {
+        let mut visit = |item: HistoryItem<'_>| {
             visit(item);
             Ok(ControlFlow::Continue(()))
         };
-        if let Source::Archived(_) = self.source {
+        if let HistorySource::Archived(_) = self.source {
             self.source.changes(&query, &mut visit).await?;
             query.first_revision = self.source.archive_end().unwrap_or(self.revision) + 1;
         }
         query.last_revision = self.revision;
-        Source::Live(self.cluster).changes(&query, &mut visit).await
+        HistorySource::Live(self.cluster)
+            .changes(&query, &mut visit)
+            .await
     }
 
     fn not_found(&self, named: &NamedObject, current: Option<&KeyValue>) -> CommandError {
         let (place, other_source) = match self.source {
-            Source::Live(_) => (
+            HistorySource::Live(_) => (
                 "the history that the cluster still has",
                 "use --from to read an archive, or ",
             ),
-            Source::Archived(_) => ("the archive", ""),
+            HistorySource::Archived(_) => ("the archive", ""),
         };
         let (object, event) = (
             self.request.describe(),
@@ -286,10 +294,10 @@ fn summarize(revision: &RevisionChanges, change: &KeyChange, timeline: Option<u3
     let metadata = Metadata::parse(&pair.value).ok();
     let before = previous.and_then(|previous| Metadata::parse(&previous.value).ok());
     let phase = match &metadata {
-        _ if pair.version == 0 => Phase::Removed,
-        None => Phase::Unreadable,
-        Some(metadata) if metadata.is_terminating => Phase::Terminating,
-        Some(_) => Phase::Active,
+        _ if pair.version == 0 => ObjectPhase::Removed,
+        None => ObjectPhase::Unreadable,
+        Some(metadata) if metadata.is_terminating => ObjectPhase::Terminating,
+        Some(_) => ObjectPhase::Active,
     };
     let was_terminating = before.as_ref().is_some_and(|before| before.is_terminating);
     let metadata = metadata.or(before).unwrap_or_default();

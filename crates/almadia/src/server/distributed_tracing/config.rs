@@ -1,7 +1,7 @@
 //! Reads the settings of distributed tracing.
 
 use crate::server::ConfigError;
-use crate::server::values::Values;
+use crate::server::values::RawSettings;
 use almadia_net::url::Url;
 
 /// The sampling rate at which every request is traced.
@@ -29,14 +29,14 @@ impl TracingConfig {
     ///
     /// An invalid setting disables it with a warning. Earlier releases ignored these settings, so an error would keep
     /// a member from starting after an upgrade.
-    pub(in crate::server) fn read(values: &Values, warnings: &mut Vec<String>) -> Option<Self> {
+    pub(in crate::server) fn read(values: &RawSettings, warnings: &mut Vec<String>) -> Option<Self> {
         Self::parse(values).unwrap_or_else(|error| {
             warnings.push(format!("distributed tracing is disabled: {error}"));
             None
         })
     }
 
-    fn parse(values: &Values) -> Result<Option<Self>, ConfigError> {
+    fn parse(values: &RawSettings) -> Result<Option<Self>, ConfigError> {
         if !values.switch("enable-distributed-tracing", false)? {
             return Ok(None);
         }

@@ -86,7 +86,7 @@ impl SpanQueue {
         if self.tx.try_send(request).is_err() {
             self.metrics.queue_full.inc_by(span_count);
         } else if QUEUED_REQUESTS_MAX - self.tx.capacity() >= BATCH_REQUESTS_MAX - 1 {
-            // Waking the exporter costs a system call, so it is not woken forevery request. It holds one already.
+            // Waking the exporter costs a system call, so it is not woken for every request. It holds one already.
             self.batch_full.notify_one();
         }
     }

@@ -34,7 +34,7 @@ impl ParentBasedTracer {
 impl Tracer for ParentBasedTracer {
     fn sample(&self, metadata: &HeaderMap) -> Option<Box<dyn SpanSink>> {
         let context =
-            TraceContextPropagator::new().extract_with_context(&Context::new(), &Metadata(metadata));
+            TraceContextPropagator::new().extract_with_context(&Context::new(), &HeaderExtractor(metadata));
         let caller = context.span();
         let parent = caller.span_context();
         let trace_id = match parent.is_valid() {
@@ -71,9 +71,9 @@ impl SpanSink for QueueSink {
     }
 }
 
-struct Metadata<'a>(&'a HeaderMap);
+struct HeaderExtractor<'a>(&'a HeaderMap);
 
-impl Extractor for Metadata<'_> {
+impl Extractor for HeaderExtractor<'_> {
     fn get(&self, key: &str) -> Option<&str> {
         let value = self.0.get(key).filter(|value| value.len() <= HEADER_BYTES_MAX)?;
         value.to_str().ok()

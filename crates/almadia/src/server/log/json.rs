@@ -14,9 +14,9 @@ use tracing_subscriber::registry::LookupSpan;
 const KEYS: [&str; 4] = ["level", "ts", "caller", "msg"];
 
 /// The JSON log formatter.
-pub struct Json;
+pub struct JsonFormatter;
 
-impl<S, N> FormatEvent<S, N> for Json
+impl<S, N> FormatEvent<S, N> for JsonFormatter
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -27,7 +27,7 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        let mut fields = Fields::default();
+        let mut fields = EventFields::default();
         event.record(&mut fields);
         let metadata = event.metadata();
         write!(writer, "{{\"level\":\"{}\",\"ts\":\"", level(*metadata.level()))?;
@@ -68,12 +68,12 @@ fn quoted(text: &str) -> String {
 
 /// An event's message and its other serialized fields.
 #[derive(Default)]
-struct Fields {
+struct EventFields {
     message: String,
     others: String,
 }
 
-impl Fields {
+impl EventFields {
     fn put(&mut self, field: &Field, value: impl Into<serde_json::Value>) {
         let name = field.name().strip_prefix("r#").unwrap_or(field.name());
         let end = if KEYS.contains(&name) { "_" } else { "" };
@@ -82,7 +82,7 @@ impl Fields {
     }
 }
 
-impl Visit for Fields {
+impl Visit for EventFields {
     fn record_f64(&mut self, field: &Field, value: f64) {
         self.put(field, value);
     }
@@ -119,9 +119,9 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     #[derive(Clone, Default)]
-    struct Memory(Arc<Mutex<Vec<u8>>>);
+    struct MemoryWriter(Arc<Mutex<Vec<u8>>>);
 
-    impl io::Write for Memory {
+    impl io::Write for MemoryWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().unwrap().write(bytes)
         }
@@ -134,10 +134,10 @@ mod tests {
     /// Log parsers for etcd rely on the same keys, top-level fields and timestamp format.
     #[test]
     fn line_format_matches_etcd() {
-        let memory = Memory::default();
+        let memory = MemoryWriter::default();
         let writer = memory.clone();
         let subscriber = tracing_subscriber::fmt()
-            .event_format(Json)
+            .event_format(JsonFormatter)
             .with_writer(move || writer.clone())
             .finish();
         tracing::subscriber::with_default(subscriber, || {

@@ -1,7 +1,7 @@
 //! Lists the supported settings, under the headings of `--help` and the flag reference.
 
-use super::Prefix::{Almadia, Etcd};
-use super::{Prefix, Setting, SettingSupport, Value};
+use super::EnvPrefix::{Almadia, Etcd};
+use super::{EnvPrefix, Setting, SettingSupport, ValueKind};
 
 /// Each heading with its settings.
 pub const SECTIONS: &[(&str, &[Setting])] = &[
@@ -23,10 +23,10 @@ pub const SECTIONS: &[(&str, &[Setting])] = &[
     ("Recovery and testing", RECOVERY_AND_TESTING),
 ];
 
-impl Prefix {
+impl EnvPrefix {
     const fn flag(self, name: &'static str, value_name: &'static str, help: &'static str) -> Setting {
         Setting {
-            value: Value::Text(value_name),
+            value: ValueKind::Text(value_name),
             default: "",
             ..self.switch(name, help)
         }
@@ -35,7 +35,7 @@ impl Prefix {
     const fn switch(self, name: &'static str, help: &'static str) -> Setting {
         Setting {
             name,
-            value: Value::Switch,
+            value: ValueKind::Switch,
             treatment: SettingSupport::Used,
             prefix: self,
             help,

@@ -1,6 +1,6 @@
 //! Lists the etcd settings that Almadia ignores or rejects, each with the reason.
 
-use super::{Prefix, Setting, SettingSupport, Value};
+use super::{EnvPrefix, Setting, SettingSupport, ValueKind};
 
 const NO_DISCOVERY: &str = "the discovery service is not supported; use --initial-cluster or --discovery-srv";
 const OTHER_STORE: &str = "specific to etcd's storage engine";
@@ -15,9 +15,9 @@ const COMPARED: &str =
 const fn ignored(name: &'static str, reason: &'static str) -> Setting {
     Setting {
         name,
-        value: Value::Text("VALUE"),
+        value: ValueKind::Text("VALUE"),
         treatment: SettingSupport::Ignored(reason),
-        prefix: Prefix::Etcd,
+        prefix: EnvPrefix::Etcd,
         help: "",
         default: "",
     }
@@ -26,9 +26,9 @@ const fn ignored(name: &'static str, reason: &'static str) -> Setting {
 const fn ignored_switch(name: &'static str, reason: &'static str) -> Setting {
     Setting {
         name,
-        value: Value::Switch,
+        value: ValueKind::Switch,
         treatment: SettingSupport::Ignored(reason),
-        prefix: Prefix::Etcd,
+        prefix: EnvPrefix::Etcd,
         help: "",
         default: "",
     }
@@ -37,9 +37,9 @@ const fn ignored_switch(name: &'static str, reason: &'static str) -> Setting {
 const fn refused(name: &'static str, reason: &'static str) -> Setting {
     Setting {
         name,
-        value: Value::Text("VALUE"),
+        value: ValueKind::Text("VALUE"),
         treatment: SettingSupport::Refused(reason),
-        prefix: Prefix::Etcd,
+        prefix: EnvPrefix::Etcd,
         help: "",
         default: "",
     }

@@ -19,9 +19,9 @@ const RECIPIENT: &str = "age12v6xktetgpjsy6zkzwurxe309m44sxax0pr0d9ntdumjs5akkq6
 const IDENTITY: &str = "AGE-SECRET-KEY-1LV7KTEV0NMV2P4FT6T6WUU2FYAPMJ00HS3M6Y8FTA0397REMAQVQAL86AX";
 
 /// Kills the job if the test fails.
-struct Job(Child);
+struct ArchiverProcess(Child);
 
-impl Drop for Job {
+impl Drop for ArchiverProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -42,11 +42,11 @@ fn follow(cluster: &Deployment, location: &str) -> Command {
     command
 }
 
-fn start(mut command: Command) -> Job {
-    Job(command.stderr(Stdio::null()).spawn().unwrap())
+fn start(mut command: Command) -> ArchiverProcess {
+    ArchiverProcess(command.stderr(Stdio::null()).spawn().unwrap())
 }
 
-async fn exit_code(cluster: &Deployment, job: &mut Job) -> Option<i32> {
+async fn exit_code(cluster: &Deployment, job: &mut ArchiverProcess) -> Option<i32> {
     let observe = || job.0.try_wait().unwrap().ok_or("the job is running".to_owned());
     cluster.until(observe).await.code()
 }
@@ -171,10 +171,12 @@ async fn archive_restores_earlier_revision() {
 async fn an_unrelated_cluster_is_refused(location: &str) {
     let unrelated = started(Deployment::planned_with(1, &["--initial-cluster-token", "other"])).await;
     run(&unrelated, "put a b");
-    let mut refused = Job(follow(&unrelated, location)
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap());
+    let mut refused = ArchiverProcess(
+        follow(&unrelated, location)
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap(),
+    );
     assert_eq!(exit_code(&unrelated, &mut refused).await, Some(1));
     let line = std::io::read_to_string(refused.0.stderr.take().unwrap()).unwrap();
     assert!(line.contains("the archive of another cluster"), "{line}");

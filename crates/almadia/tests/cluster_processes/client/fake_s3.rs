@@ -12,11 +12,11 @@ const PAGE_KEYS: usize = 2;
 /// A running store. It also acts as an HTTP proxy, for virtual hosts below `store.invalid`.
 pub struct FakeS3 {
     pub url: String,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<FakeS3State>>,
 }
 
 #[derive(Default)]
-pub struct State {
+pub struct FakeS3State {
     /// Object contents, keyed by `BUCKET/KEY`.
     pub objects: BTreeMap<String, Vec<u8>>,
     /// `Some(true)` demands a checksum for each part, as Object Lock does; `Some(false)` rejects one.
@@ -30,7 +30,7 @@ impl FakeS3 {
     pub fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let state = Arc::<Mutex<State>>::default();
+        let state = Arc::<Mutex<FakeS3State>>::default();
         let shared = state.clone();
         std::thread::spawn(move || {
             for connection in listener.incoming().flatten() {
@@ -41,7 +41,7 @@ impl FakeS3 {
         Self { url, state }
     }
 
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub fn state(&self) -> MutexGuard<'_, FakeS3State> {
         self.state.lock().unwrap()
     }
 
@@ -50,7 +50,7 @@ impl FakeS3 {
     }
 }
 
-fn exchange(mut connection: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
+fn exchange(mut connection: &TcpStream, state: &Mutex<FakeS3State>) -> io::Result<()> {
     let (mut reader, mut head) = (BufReader::new(connection), String::new());
     while reader.read_line(&mut head)? > "\r\n".len() {}
     let headers = head.to_ascii_lowercase();
@@ -78,7 +78,7 @@ fn error(status: u16, message: &str) -> (u16, String) {
     )
 }
 
-impl State {
+impl FakeS3State {
     fn serve(&mut self, method: &str, target: &str, has_checksum: bool, body: Vec<u8>) -> (u16, String) {
         let target = target
             .replace("%2F", "/")

@@ -15,7 +15,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 
 /// The endpoint and credentials of the well-behaved client.
 #[derive(Clone)]
-pub struct Identity {
+pub struct ProbeTarget {
     /// The member's URL.
     pub url: String,
     /// The auth token, if authentication is enabled.
@@ -27,14 +27,14 @@ const QUIET_PUTS: usize = 200;
 const QUIET_PUTS_MIN: usize = 20;
 
 /// Put latencies and the member's peak memory usage.
-pub struct Puts {
+pub struct PutMeasurements {
     /// The latency of each put.
     pub times: Vec<Duration>,
     /// The member's peak memory usage.
     pub bytes_max: u64,
 }
 
-impl Puts {
+impl PutMeasurements {
     /// Returns the 99th percentile.
     pub fn p99(&mut self) -> Duration {
         self.times.sort_unstable();
@@ -46,18 +46,18 @@ impl Puts {
 }
 
 /// A client that writes continuously until it is stopped.
-pub struct Bystander {
+pub struct LatencyProbe {
     over: Arc<AtomicBool>,
-    thread: JoinHandle<Puts>,
+    thread: JoinHandle<PutMeasurements>,
 }
 
-impl Bystander {
+impl LatencyProbe {
     /// Measures baseline put latency until `begins`, or until there are enough samples.
     pub fn in_quiet(
-        who: &Identity,
+        who: &ProbeTarget,
         begins: Instant,
         resident_bytes: impl Fn() -> u64 + Send + 'static,
-    ) -> Puts {
+    ) -> PutMeasurements {
         let who = who.clone();
         let is_late = Instant::now() >= begins;
         let goes_on =
@@ -68,7 +68,7 @@ impl Bystander {
 
     /// Starts writing. In full-size runs, it also lowers the priority of the attacker threads, because real attackers
     /// would not share this machine.
-    pub fn begin(who: &Identity, resident_bytes: impl Fn() -> u64 + Send + 'static) -> Self {
+    pub fn begin(who: &ProbeTarget, resident_bytes: impl Fn() -> u64 + Send + 'static) -> Self {
         let (who, over) = (who.clone(), Arc::new(AtomicBool::new(false)));
         let (tell, told) = mpsc::channel();
         let is_over = over.clone();
@@ -88,18 +88,22 @@ impl Bystander {
     }
 
     /// Stops the client and returns its measurements.
-    pub fn end(self) -> Puts {
+    pub fn end(self) -> PutMeasurements {
         self.over.store(true, Ordering::Relaxed);
         self.thread.join().expect("others are served")
     }
 }
 
-fn put_while(who: &Identity, goes_on: impl Fn(usize) -> bool, resident_bytes: impl Fn() -> u64) -> Puts {
+fn put_while(
+    who: &ProbeTarget,
+    goes_on: impl Fn(usize) -> bool,
+    resident_bytes: impl Fn() -> u64,
+) -> PutMeasurements {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
         let client = MemberClient::connect(&who.url).await;
         let mut kv = KvClient::new(client.expect("there is a member").channel());
-        let mut puts = Puts {
+        let mut puts = PutMeasurements {
             times: Vec::new(),
             bytes_max: resident_bytes(),
         };

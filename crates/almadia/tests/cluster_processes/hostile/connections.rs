@@ -1,6 +1,6 @@
 //! Tests idle connections and HTTP/2 rapid reset floods.
 
-use super::{KIB, MIB, Victim, headers, is_measured, sized};
+use super::{KIB, MIB, MemberUnderAttack, headers, is_measured, sized};
 use almadia_test_server::http2::{DATA, RST_STREAM, frame, preface};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,7 +33,7 @@ const SLOW_BODY_BYTES_MAX: u64 = 2 * BODY_BYTES as u64 + 32 * KIB;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn half_open_connections_are_closed_in_bounded_memory() {
-    let victim = Victim::with(&["--client-header-timeout", sized("1s", "10s")]).await;
+    let victim = MemberUnderAttack::with(&["--client-header-timeout", sized("1s", "10s")]).await;
     let count = sized(500, 10_000);
     let address = victim.address();
     let attack = async {
@@ -65,7 +65,7 @@ async fn half_open_connections_are_closed_in_bounded_memory() {
 /// Each stalled body must be rejected and counted, and its memory freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_bodies_time_out() {
-    let victim = Victim::with(&["--client-body-timeout", sized("1s", "10s")]).await;
+    let victim = MemberUnderAttack::with(&["--client-body-timeout", sized("1s", "10s")]).await;
     let count = sized(500, 5_000);
     let mut start = preface(&[]);
     start.extend(headers("/etcdserverpb.KV/Put", 1));
@@ -117,9 +117,9 @@ async fn is_refused(connection: &mut TcpStream) -> bool {
 /// must use at most one core, keep its memory stable, and continue to serve another client's puts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reset_flood_uses_bounded_cpu_and_memory() {
-    let victim = Victim::new().await;
+    let victim = MemberUnderAttack::new().await;
     let attack_time = sized(Duration::from_secs(3), Duration::from_secs(30));
-    let counts = Arc::new(Counts::default());
+    let counts = Arc::new(ResetCounters::default());
     let address = victim.address();
     let attack = async {
         let (began, cpu_before) = (Instant::now(), victim.cpu_time());
@@ -150,13 +150,13 @@ async fn reset_flood_uses_bounded_cpu_and_memory() {
 }
 
 #[derive(Default)]
-struct Counts {
+struct ResetCounters {
     connections: AtomicU64,
     requests: AtomicU64,
 }
 
 /// Opens and resets streams until the member closes the connection or the deadline passes.
-async fn reset_until_thrown_out(address: &str, counts: &Counts, until: Instant) {
+async fn reset_until_thrown_out(address: &str, counts: &ResetCounters, until: Instant) {
     let Ok(mut connection) = TcpStream::connect(address).await else {
         return;
     };

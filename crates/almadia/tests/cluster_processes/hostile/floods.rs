@@ -1,6 +1,6 @@
 //! Floods a member with watches, and with leases that expire together.
 
-use super::{Victim, sized};
+use super::{MemberUnderAttack, sized};
 use crate::deployment::PATIENCE;
 use almadia_etcd::proto::etcdserverpb::lease_client::LeaseClient;
 use almadia_etcd::proto::etcdserverpb::watch_client::WatchClient;
@@ -28,7 +28,7 @@ const GRANTS_AT_ONCE: usize = 32;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_flood_uses_bounded_memory() {
-    let victim = Victim::new().await;
+    let victim = MemberUnderAttack::new().await;
     let watches = sized(10_000, 1_000_000);
     let channel = victim.client().await.channel();
     let attack = async {
@@ -70,13 +70,13 @@ async fn watch_flood_uses_bounded_memory() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_flood_is_limited_and_expires() {
     let (leases_max, time) = sized((2_000, 15), (1_000_000, 300));
-    let victim = Victim::with(&["--max-leases", &leases_max.to_string()]).await;
+    let victim = MemberUnderAttack::with(&["--max-leases", &leases_max.to_string()]).await;
     let end = Instant::now() + Duration::from_secs(time);
     let mut channels = Vec::new();
     for _ in 0..GRANTERS {
         channels.push(victim.client().await.channel());
     }
-    let flood = Arc::new(Flood {
+    let flood = Arc::new(LeaseFlood {
         next: AtomicU64::new(1),
         refused: AtomicU64::new(0),
         end,
@@ -132,14 +132,14 @@ async fn lease_flood_is_limited_and_expires() {
     granted.expect("there is room again");
 }
 
-struct Flood {
+struct LeaseFlood {
     next: AtomicU64,
     refused: AtomicU64,
     /// The common expiry time, so later leases get a shorter TTL.
     end: Instant,
 }
 
-impl Flood {
+impl LeaseFlood {
     /// Grants leases until one is rejected; returns their number.
     async fn grant_until_refused(&self, channel: Channel) -> u64 {
         let (mut client, mut granted) = (LeaseClient::new(channel), 0);

@@ -2,7 +2,7 @@
 //!
 //! The test measures how much memory one connection can consume.
 
-use super::{MIB, Victim, headers, sized};
+use super::{MIB, MemberUnderAttack, headers, sized};
 use crate::deployment::succeeded;
 use almadia_test_server::http2::{
     ACK, DATA, HEADERS, RST_STREAM, SETTINGS, WINDOW_UPDATE, frame, hear, preface,
@@ -31,13 +31,13 @@ const STREAMS_MAX: u32 = 200;
 /// An unauthenticated connection may use at most four times the message size limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partial_messages_use_bounded_memory() {
-    let victim = Victim::new().await.with_users().await;
+    let victim = MemberUnderAttack::new().await.with_users().await;
     let count = sized(24, 100);
     let before = victim.resident_bytes();
     let mut sending = JoinSet::new();
     for _ in 0..count {
         let address = victim.address();
-        sending.spawn(async move { Unknown::connect(&address).await.fill().await });
+        sending.spawn(async move { UnauthenticatedConnection::connect(&address).await.fill().await });
     }
     let held = sending.join_all().await;
     let sent: u64 = held.iter().map(|one| one.sent).sum();
@@ -58,7 +58,7 @@ async fn partial_messages_use_bounded_memory() {
 }
 
 /// An unauthenticated HTTP/2 connection that respects flow control.
-struct Unknown {
+struct UnauthenticatedConnection {
     connection: TcpStream,
     /// Flow control windows: for the connection, for a new stream, and for each open stream.
     window: i64,
@@ -67,7 +67,7 @@ struct Unknown {
     sent: u64,
 }
 
-impl Unknown {
+impl UnauthenticatedConnection {
     async fn connect(address: &str) -> Self {
         let mut connection = TcpStream::connect(address).await.unwrap();
         connection.write_all(&preface(&[])).await.unwrap();

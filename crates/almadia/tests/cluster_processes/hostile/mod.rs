@@ -21,7 +21,7 @@ use almadia_etcd::proto::etcdserverpb::{
 };
 use almadia_test_server::http2::{self, END_HEADERS, HEADERS, content_block, frame, payload};
 use almadia_testbed::client::MemberClient;
-use bystander::{Bystander, Identity};
+use bystander::{LatencyProbe, ProbeTarget};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::time::{Duration, Instant};
 
@@ -59,14 +59,14 @@ fn raise_open_files() {
 }
 
 /// The member under attack, and a well-behaved client that keeps writing to it.
-struct Victim {
+struct MemberUnderAttack {
     deployment: Deployment,
     pid: u32,
     /// The well-behaved client.
-    bystander: Identity,
+    bystander: ProbeTarget,
 }
 
-impl Victim {
+impl MemberUnderAttack {
     async fn new() -> Self {
         Self::with(&[]).await
     }
@@ -77,7 +77,7 @@ impl Victim {
         deployment.leader_above(0).await;
         let pid = deployment.cluster.pid(0).unwrap();
         raise_open_files();
-        let bystander = Identity {
+        let bystander = ProbeTarget {
             url: deployment.urls[0].clone(),
             token: None,
         };
@@ -157,9 +157,9 @@ impl Victim {
     ) -> (AttackMeasurements, T) {
         let before = self.resident_bytes();
         let pid = self.pid;
-        let quiet = Bystander::in_quiet(&self.bystander, begins, move || resident_bytes(pid)).p99();
+        let quiet = LatencyProbe::in_quiet(&self.bystander, begins, move || resident_bytes(pid)).p99();
         tokio::time::sleep_until(begins.into()).await;
-        let bystander = Bystander::begin(&self.bystander, move || resident_bytes(pid));
+        let bystander = LatencyProbe::begin(&self.bystander, move || resident_bytes(pid));
         let result = attack.await;
         let mut puts = bystander.end();
         let (most, slow) = (puts.bytes_max, puts.p99());

@@ -2,7 +2,7 @@
 //!
 //! Only a few guesses are verified. The rest are rejected without hashing.
 
-use super::{MIB, Victim, sized};
+use super::{MIB, MemberUnderAttack, sized};
 use almadia_etcd::proto::etcdserverpb::AuthenticateRequest;
 use almadia_etcd::proto::etcdserverpb::auth_client::AuthClient;
 use std::time::Instant;
@@ -27,7 +27,10 @@ struct GuessResults {
 /// regardless of the number of attackers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn password_guessing_is_throttled() {
-    let victim = Victim::with(&["--bcrypt-cost", "10"]).await.with_users().await;
+    let victim = MemberUnderAttack::with(&["--bcrypt-cost", "10"])
+        .await
+        .with_users()
+        .await;
     let (guessers, refusals) = sized((16, 100), (64, 2_000));
     let mut channels = Vec::new();
     for _ in 0..guessers {

@@ -1,6 +1,6 @@
 //! Tests memory usage when many clients read the entire keyspace concurrently.
 
-use super::{KIB, Victim, request, sized};
+use super::{KIB, MemberUnderAttack, request, sized};
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_etcd::proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
 use almadia_test_server::http2::{
@@ -40,9 +40,9 @@ impl ReaderLoad {
         self.keys * KEY_BYTES * self.at_once + self.keys * KEY_BYTES / 2
     }
 
-    async fn victim(&self) -> Victim {
+    async fn victim(&self) -> MemberUnderAttack {
         let budget = self.budget_bytes().to_string();
-        let victim = Victim::with(&["--max-answer-bytes", &budget]).await;
+        let victim = MemberUnderAttack::with(&["--max-answer-bytes", &budget]).await;
         let mut kv = KvClient::new(victim.client().await.channel());
         for batch in 0..self.keys / 100 {
             let puts = (0..100).map(|key| put_op(format!("all/{:08}", batch * 100 + key), vec![b'v'; 1000]));
@@ -56,7 +56,7 @@ impl ReaderLoad {
     }
 
     /// Sends `request` from all clients concurrently. Responses must be complete and respect the concurrency limit.
-    async fn attacks(&self, victim: &Victim, what: &str, request: impl Fn(usize) -> Vec<u8>) {
+    async fn attacks(&self, victim: &MemberUnderAttack, what: &str, request: impl Fn(usize) -> Vec<u8>) {
         let address = victim.address();
         let attack = async {
             let mut reading = JoinSet::new();

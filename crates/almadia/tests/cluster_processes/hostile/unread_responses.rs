@@ -1,6 +1,6 @@
 //! Requests large responses on as many streams as allowed, and reads nothing.
 
-use super::{KIB, MIB, Victim, request, sized};
+use super::{KIB, MIB, MemberUnderAttack, request, sized};
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
 use almadia_test_server::http2::{self, content_block, greeting, initial_window, preface};
@@ -57,7 +57,8 @@ fn greed(preface: &[u8], streams: usize) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_responses_use_bounded_memory() {
     let lines = LINES_BYTES_MAX.to_string();
-    let victim = Victim::with(&["--client-body-timeout", PATIENCE, "--max-answer-bytes", &lines]).await;
+    let victim =
+        MemberUnderAttack::with(&["--client-body-timeout", PATIENCE, "--max-answer-bytes", &lines]).await;
     let (connections, streams) = sized((2, 200), (4, 1000));
     let mut kv = KvClient::new(victim.client().await.channel());
     let mut put = async |key: String, bytes| {

@@ -3,7 +3,7 @@
 //! The member runs on a small image-backed or in-memory filesystem. If mounting is not permitted, the test is reported
 //! as skipped.
 
-use super::harness::{Load, Soak, seconds};
+use super::harness::{SoakHarness, SoakLoad, seconds};
 use super::workload::new_rng;
 use crate::deployment::{Deployment, PATIENCE};
 use almadia_etcd::proto::etcdserverpb::PutRequest;
@@ -27,7 +27,7 @@ const SMALL: usize = 0;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_survives_temporarily_full_disk() {
-    let mut soak = Soak::planned(3);
+    let mut soak = SoakHarness::planned(3);
     let data_dir = soak.deployment.cluster.members()[SMALL].data_dir.clone();
     let volume = match Volume::mount(&data_dir) {
         Ok(volume) => volume,
@@ -36,7 +36,7 @@ async fn cluster_survives_temporarily_full_disk() {
     println!("the small disk is {}", volume.kind);
     soak.deployment.cluster.start_all().unwrap();
     soak.deployment.leader_above(0).await;
-    let load = Load::begin(&soak.deployment.urls, &soak.recorder);
+    let load = SoakLoad::begin(&soak.deployment.urls, &soak.recorder);
     let mut rng = new_rng();
     let end = Instant::now() + Duration::from_secs(seconds());
     while Instant::now() < end {

@@ -24,17 +24,17 @@ pub fn seconds() -> u64 {
 }
 
 /// The cluster and history recorder of a soak test.
-pub struct Soak {
+pub struct SoakHarness {
     /// The member processes.
     pub deployment: Deployment,
     /// Records what clients see.
     pub recorder: Arc<Recorder>,
 }
 
-impl Soak {
+impl SoakHarness {
     /// Configures a cluster without starting it.
-    pub fn planned(members: usize) -> Soak {
-        Soak {
+    pub fn planned(members: usize) -> SoakHarness {
+        SoakHarness {
             deployment: Deployment::planned(members),
             recorder: Arc::new(Recorder::new(members)),
         }
@@ -44,7 +44,7 @@ impl Soak {
     pub async fn run(mut self, faults: &[Fault]) {
         self.deployment.cluster.start_all().unwrap();
         self.deployment.leader_above(0).await;
-        let load = Load::begin(&self.deployment.urls, &self.recorder);
+        let load = SoakLoad::begin(&self.deployment.urls, &self.recorder);
         let mut rng = new_rng();
         let end = Instant::now() + Duration::from_secs(seconds());
         while Instant::now() < end {
@@ -58,7 +58,7 @@ impl Soak {
     }
 
     /// Waits until all members have reported the same revision, and checks the history.
-    pub async fn finish(self, load: Load) {
+    pub async fn finish(self, load: SoakLoad) {
         load.clients_end().await;
         let revision = self.deployment.caught_up().await;
         load.watchers_end(&self.recorder, revision).await;
@@ -68,19 +68,19 @@ impl Soak {
 }
 
 /// The running clients and watchers.
-pub struct Load {
+pub struct SoakLoad {
     clients: JoinSet<()>,
     watchers: JoinSet<()>,
     stop_clients: tokio::sync::watch::Sender<bool>,
     stop_watchers: tokio::sync::watch::Sender<bool>,
 }
 
-impl Load {
+impl SoakLoad {
     /// Starts clients and watchers for the members at these URLs.
-    pub fn begin(urls: &[String], recorder: &Arc<Recorder>) -> Load {
+    pub fn begin(urls: &[String], recorder: &Arc<Recorder>) -> SoakLoad {
         let (stop_clients, clients_stopped) = tokio::sync::watch::channel(false);
         let (stop_watchers, watchers_stopped) = tokio::sync::watch::channel(false);
-        let mut load = Load {
+        let mut load = SoakLoad {
             clients: JoinSet::new(),
             watchers: JoinSet::new(),
             stop_clients,

@@ -5,7 +5,7 @@
 
 use super::disks::run;
 use super::faults::nap;
-use super::harness::{Load, Soak, seconds};
+use super::harness::{SoakHarness, SoakLoad, seconds};
 use super::recorder::Recorder;
 use super::workload::new_rng;
 use crate::deployment::Deployment;
@@ -21,13 +21,13 @@ const MEMBERS: usize = 3;
 const CUT_MS_MAX: u64 = 3000;
 
 /// Network namespaces that are deleted on drop.
-struct Spaces {
+struct NetworkNamespaces {
     prefix: String,
 }
 
-impl Spaces {
-    fn make() -> Result<Spaces, String> {
-        let spaces = Spaces {
+impl NetworkNamespaces {
+    fn make() -> Result<NetworkNamespaces, String> {
+        let spaces = NetworkNamespaces {
             prefix: format!("alm{}", std::process::id()),
         };
         let hub = spaces.hub();
@@ -79,7 +79,7 @@ fn address(ordinal: usize) -> String {
 /// Creates the namespaces and runs [`run_partitions_in_namespace`] in the bridge's namespace.
 #[test]
 fn cluster_survives_network_partitions() {
-    let spaces = match Spaces::make() {
+    let spaces = match NetworkNamespaces::make() {
         Ok(spaces) => spaces,
         Err(why) => return skipped("cluster_survives_network_partitions", why),
     };
@@ -105,15 +105,15 @@ async fn run_partitions_in_namespace() {
     let Ok(prefix) = std::env::var(SPACES) else {
         return println!("nothing to do, cluster_survives_network_partitions runs it in its namespaces");
     };
-    let spaces = Spaces { prefix };
+    let spaces = NetworkNamespaces { prefix };
     let mut deployment = Deployment::planned(MEMBERS);
     start_in(&spaces, &mut deployment);
     deployment.leader_above(0).await;
-    let soak = Soak {
+    let soak = SoakHarness {
         deployment,
         recorder: Arc::new(Recorder::new(MEMBERS)),
     };
-    let load = Load::begin(&soak.deployment.urls, &soak.recorder);
+    let load = SoakLoad::begin(&soak.deployment.urls, &soak.recorder);
     let mut rng = new_rng();
     let end = Instant::now() + Duration::from_secs(seconds());
     while Instant::now() < end {
@@ -126,7 +126,7 @@ async fn run_partitions_in_namespace() {
 }
 
 /// Starts each member in its own network namespace.
-fn start_in(spaces: &Spaces, deployment: &mut Deployment) {
+fn start_in(spaces: &NetworkNamespaces, deployment: &mut Deployment) {
     let moved = |url: &str, ordinal: usize| url.replace("127.0.0.1", &address(ordinal));
     let urls: Vec<(String, String)> = deployment
         .cluster
@@ -155,7 +155,7 @@ fn start_in(spaces: &Spaces, deployment: &mut Deployment) {
 }
 
 /// Partitions a member fully, in one direction or from one peer, then heals the partition.
-async fn cut(spaces: &Spaces, rng: &mut TestRng) -> String {
+async fn cut(spaces: &NetworkNamespaces, rng: &mut TestRng) -> String {
     let member = rng.below(MEMBERS as u64) as usize;
     let other = (member + 1) % MEMBERS;
     match rng.below(4) {
@@ -189,7 +189,7 @@ fn others(member: usize) -> impl Iterator<Item = usize> {
 }
 
 /// Temporarily drops all packets for each (sender, receiver) pair.
-async fn silence(spaces: &Spaces, pairs: &[(usize, usize)], rng: &mut TestRng) {
+async fn silence(spaces: &NetworkNamespaces, pairs: &[(usize, usize)], rng: &mut TestRng) {
     let routes = |what: &str| {
         for (from, to) in pairs {
             let route = format!("route {what} blackhole {}/32", address(*to));

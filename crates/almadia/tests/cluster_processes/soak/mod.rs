@@ -15,17 +15,17 @@ mod watchers;
 mod workload;
 
 use faults::Fault;
-use harness::Soak;
+use harness::SoakHarness;
 
 /// Includes killing all members at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_members_survive_kills_and_pauses() {
-    let soak = Soak::planned(3);
+    let soak = SoakHarness::planned(3);
     soak.run(&[Fault::Kill, Fault::KillAll, Fault::Pause]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_members_survive_two_concurrent_failures() {
-    let soak = Soak::planned(5);
+    let soak = SoakHarness::planned(5);
     soak.run(&[Fault::KillTwo, Fault::PauseTwo, Fault::Kill]).await;
 }

@@ -20,7 +20,7 @@ use tonic::transport::{Channel, Endpoint};
 
 /// A client's workload.
 #[derive(Clone, Copy, Debug)]
-pub enum Kind {
+pub enum WorkloadKind {
     /// Puts, reads, deletes, transactions.
     Keys,
     /// Leases with keys, which are renewed, revoked or left to expire.
@@ -32,7 +32,13 @@ pub enum Kind {
 }
 
 /// The workloads of each member.
-pub const KINDS: &[Kind] = &[Kind::Keys, Kind::Keys, Kind::Leases, Kind::Locks, Kind::Compacts];
+pub const KINDS: &[WorkloadKind] = &[
+    WorkloadKind::Keys,
+    WorkloadKind::Keys,
+    WorkloadKind::Leases,
+    WorkloadKind::Locks,
+    WorkloadKind::Compacts,
+];
 
 /// Request timeout, which exceeds an election so that most calls complete.
 const LIMIT: Duration = Duration::from_millis(2500);
@@ -60,7 +66,7 @@ pub fn channel(url: &str) -> Channel {
 
 /// Sends calls until the run stops it.
 pub async fn run(
-    kind: Kind,
+    kind: WorkloadKind,
     recorder: Arc<Recorder>,
     member: usize,
     url: String,
@@ -76,10 +82,10 @@ pub async fn run(
     };
     while !*stopped.borrow() {
         match kind {
-            Kind::Keys => client.keys().await,
-            Kind::Leases => client.leases().await,
-            Kind::Locks => client.locks().await,
-            Kind::Compacts => client.compacts().await,
+            WorkloadKind::Keys => client.keys().await,
+            WorkloadKind::Leases => client.leases().await,
+            WorkloadKind::Locks => client.locks().await,
+            WorkloadKind::Compacts => client.compacts().await,
         }
         let pause = client.rng.below(PAUSE_MS_MAX);
         tokio::time::sleep(Duration::from_millis(pause)).await;

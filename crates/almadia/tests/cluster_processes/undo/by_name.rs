@@ -64,7 +64,7 @@ async fn object_deleted_during_undo_is_restored_again() {
     let delete = || site.run_all(&[&format!("del {SECRET}")]);
     delete();
     let mut command = site.command("kube undo secret/password -n shop --settle 2m --yes");
-    let mut undo = super::Follower(
+    let mut undo = super::BackgroundProcess(
         command
             .stdout(Stdio::piped())
             .stderr(Stdio::null())

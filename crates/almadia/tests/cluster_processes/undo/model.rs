@@ -21,14 +21,14 @@ const KEY_COUNT: u64 = 24;
 const LEASES: [i64; 8] = [0, 0, 0, 0, 0, 0, 1, 2];
 
 /// Makes random changes under a prefix.
-struct Writer {
+struct RandomWriter {
     kv: KvClient<Channel>,
     rng: SeededRng,
     prefix: String,
     revisions: BTreeSet<i64>,
 }
 
-impl Writer {
+impl RandomWriter {
     /// Makes `count` random changes and returns the last revision written.
     async fn write(&mut self, count: u64) -> i64 {
         for _ in 0..count {
@@ -57,7 +57,7 @@ impl Writer {
 }
 
 /// The results of an undo and its reversal.
-struct Run {
+struct UndoRun {
     model: Model,
     /// The revisions written by the concurrent writer.
     foreign: BTreeSet<i64>,
@@ -70,10 +70,10 @@ struct Run {
     is_success: bool,
 }
 
-async fn run(site: &UndoFixture, seed: u64) -> Run {
+async fn run(site: &UndoFixture, seed: u64) -> UndoRun {
     let client = site.0.client(0).await;
     let prefix = format!("/{seed}/");
-    let mut writer = Writer {
+    let mut writer = RandomWriter {
         kv: KvClient::new(client.channel()),
         rng: SeededRng::new(seed, "undo"),
         prefix: prefix.clone(),
@@ -124,7 +124,7 @@ async fn run(site: &UndoFixture, seed: u64) -> Run {
     if let Some(reverse) = lines.last().unwrap()["undo_command"].as_str() {
         site.run(&format!("{} --yes", &reverse["almadia ".len()..]));
     }
-    Run {
+    UndoRun {
         model: read_model(site, &prefix),
         foreign: writer.revisions,
         point,
@@ -153,7 +153,7 @@ fn read_model(site: &UndoFixture, prefix: &str) -> Model {
     model
 }
 
-impl Run {
+impl UndoRun {
     fn content(&self, key: &[u8], revision: i64) -> Option<(&Bytes, i64)> {
         self.model
             .get(key, revision)

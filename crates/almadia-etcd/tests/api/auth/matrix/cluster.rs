@@ -1,6 +1,6 @@
 //! Runs an in-memory cluster of three real members, with users and a leased key.
 
-use super::routes::{Level, rpc};
+use super::routes::{RequiredPrivilege, rpc};
 use super::transport::send;
 use almadia_command::{
     Actor, AuthChange, AuthChangeKind, AuthEnable, Command, Kind, LeaseGrant, MemberId, Permission, Put,
@@ -102,7 +102,7 @@ impl Cluster {
         let route = rpc(
             "etcdserverpb.Auth/Authenticate",
             login.encode_to_vec(),
-            Level::Public,
+            RequiredPrivilege::Public,
         );
         let response = send(&self.edge(self.leader.id()), &route, None).await;
         pb::AuthenticateResponse::decode(response.unwrap()).unwrap().token

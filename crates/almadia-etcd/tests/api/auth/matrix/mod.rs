@@ -8,7 +8,7 @@ mod transport;
 use almadia_command::{Author, MemberId};
 use cluster::{Cluster, Tokens};
 use futures_util::future::join_all;
-use routes::{Level, Route, rpc};
+use routes::{RequiredPrivilege, Route, rpc};
 use std::time::Duration;
 use tokio::time::sleep;
 use transport::send;
@@ -18,7 +18,7 @@ const UNAVAILABLE: [&str; 3] = ["no leader", "timed out", "catching up"];
 
 /// Whether the member must return an authorization decision, or may report that it is unavailable.
 #[derive(Clone, Copy, PartialEq)]
-enum Expect {
+enum ExpectedOutcome {
     Decisions,
     DenialsOrUnavailable,
 }
@@ -31,7 +31,7 @@ enum MissedChange {
 }
 
 /// Sends all requests concurrently, so that they all see the same member state.
-async fn check(cluster: &Cluster, id: MemberId, tokens: &Tokens, routes: &[Route], expect: Expect) {
+async fn check(cluster: &Cluster, id: MemberId, tokens: &Tokens, routes: &[Route], expect: ExpectedOutcome) {
     let edge = &cluster.edge(id);
     let state = || {
         let view = cluster.leader.view();
@@ -45,9 +45,17 @@ async fn check(cluster: &Cluster, id: MemberId, tokens: &Tokens, routes: &[Route
     };
     let before = state();
     let callers = [
-        ("anonymous", None, Level::Public),
-        ("ordinary", Some(tokens.ordinary.as_str()), Level::AnyUser),
-        ("revoked", Some(tokens.revoked.as_str()), Level::Public),
+        ("anonymous", None, RequiredPrivilege::Public),
+        (
+            "ordinary",
+            Some(tokens.ordinary.as_str()),
+            RequiredPrivilege::AnyUser,
+        ),
+        (
+            "revoked",
+            Some(tokens.revoked.as_str()),
+            RequiredPrivilege::Public,
+        ),
     ];
     let attempts = routes
         .iter()
@@ -60,9 +68,11 @@ async fn check(cluster: &Cluster, id: MemberId, tokens: &Tokens, routes: &[Route
                 .any(|text| result.as_ref().is_err_and(|error| error.contains(text)))
         };
         let is_right = match (level >= route.level, expect) {
-            (false, Expect::Decisions) => is_any(DENIALS),
-            (false, Expect::DenialsOrUnavailable) => is_any(DENIALS) || is_any(UNAVAILABLE),
-            (true, Expect::Decisions) if name != "revoked" => !is_any(DENIALS) && !is_any(UNAVAILABLE),
+            (false, ExpectedOutcome::Decisions) => is_any(DENIALS),
+            (false, ExpectedOutcome::DenialsOrUnavailable) => is_any(DENIALS) || is_any(UNAVAILABLE),
+            (true, ExpectedOutcome::Decisions) if name != "revoked" => {
+                !is_any(DENIALS) && !is_any(UNAVAILABLE)
+            }
             (true, _) => true,
         };
         (!is_right).then(|| format!("{} as {name}: {result:?}", route.path))
@@ -82,18 +92,35 @@ async fn check_while_catching_up(cluster: &Cluster, id: MemberId, tokens: &Token
     };
     let routes = routes::all();
     tokio::join!(
-        check(cluster, id, tokens, &routes, Expect::DenialsOrUnavailable),
+        check(
+            cluster,
+            id,
+            tokens,
+            &routes,
+            ExpectedOutcome::DenialsOrUnavailable
+        ),
         heal
     );
     snapshot(cluster, id, Some(&tokens.root)).await.unwrap();
 }
 
 async fn check_all(cluster: &Cluster, id: MemberId, tokens: &Tokens) {
-    check(cluster, id, tokens, &routes::all(), Expect::DenialsOrUnavailable).await;
+    check(
+        cluster,
+        id,
+        tokens,
+        &routes::all(),
+        ExpectedOutcome::DenialsOrUnavailable,
+    )
+    .await;
 }
 
 async fn snapshot(cluster: &Cluster, id: MemberId, token: Option<&str>) -> Result<(), String> {
-    let route = rpc("etcdserverpb.Maintenance/Snapshot", Vec::new(), Level::Root);
+    let route = rpc(
+        "etcdserverpb.Maintenance/Snapshot",
+        Vec::new(),
+        RequiredPrivilege::Root,
+    );
     transport::open(&cluster.edge(id), &route, token).await.map(drop)
 }
 
@@ -129,7 +156,7 @@ async fn add_member(cluster: &mut Cluster) -> MemberId {
 async fn auth_is_enforced_on_leader_and_follower() {
     let (cluster, tokens) = protected().await;
     for id in [cluster.leader.id(), cluster.follower] {
-        check(&cluster, id, &tokens, &routes::all(), Expect::Decisions).await;
+        check(&cluster, id, &tokens, &routes::all(), ExpectedOutcome::Decisions).await;
     }
 }
 
@@ -183,8 +210,15 @@ async fn auth_is_enforced_during_snapshot_after_partition() {
     cluster.world.isolate(id, false);
     sleep(Duration::from_secs(2)).await;
     let mut routes = routes::all();
-    routes.retain(|route| route.level == Level::Root);
-    check(&cluster, id, &tokens, &routes, Expect::DenialsOrUnavailable).await;
+    routes.retain(|route| route.level == RequiredPrivilege::Root);
+    check(
+        &cluster,
+        id,
+        &tokens,
+        &routes,
+        ExpectedOutcome::DenialsOrUnavailable,
+    )
+    .await;
     assert_ne!(
         cluster.world.member(id).view().auth(),
         cluster.leader.view().auth()
@@ -214,7 +248,11 @@ async fn lagging_member_can_be_inspected_without_auth() {
     cluster.world.crash(id).await;
     cluster.stall_catching_up().await;
     let member = cluster.world.start(id).await;
-    let health = rpc("almadia.v1.MemberHealth/Get", Vec::new(), Level::AnyUser);
+    let health = rpc(
+        "almadia.v1.MemberHealth/Get",
+        Vec::new(),
+        RequiredPrivilege::AnyUser,
+    );
     send(&cluster.edge(id), &health, None).await.unwrap();
     assert!(!member.has_recovered());
 }

@@ -10,7 +10,7 @@ use std::path::Path;
 
 /// The minimum privilege that a route requires.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
-pub enum Level {
+pub enum RequiredPrivilege {
     Public,
     AnyUser,
     /// A user with permissions for the request's keys.
@@ -29,7 +29,7 @@ pub enum Payload {
 pub struct Route {
     pub path: String,
     pub payload: Payload,
-    pub level: Level,
+    pub level: RequiredPrivilege,
 }
 
 /// The methods of [`AllowedUsers::Users`] whose requests touch no key.
@@ -45,21 +45,21 @@ const WITHOUT_KEYS: [&str; 9] = [
     "RevisionAt",
 ];
 
-const PAGES: &[(&str, Level)] = &[
-    ("/", Level::Public),
-    ("/health", Level::Public),
-    ("/livez", Level::Public),
-    ("/readyz", Level::Public),
-    ("/metrics", Level::Public),
-    ("/version", Level::Public),
-    ("/debug/vars", Level::Public),
-    ("/console/history", Level::KeyOwner),
-    ("/console/stream", Level::Root),
-    ("/console/watchers", Level::Root),
-    ("/console/slow", Level::Root),
-    ("/console/usage/du", Level::Root),
-    ("/console/usage/top", Level::Root),
-    ("/console/usage/quotas", Level::Root),
+const PAGES: &[(&str, RequiredPrivilege)] = &[
+    ("/", RequiredPrivilege::Public),
+    ("/health", RequiredPrivilege::Public),
+    ("/livez", RequiredPrivilege::Public),
+    ("/readyz", RequiredPrivilege::Public),
+    ("/metrics", RequiredPrivilege::Public),
+    ("/version", RequiredPrivilege::Public),
+    ("/debug/vars", RequiredPrivilege::Public),
+    ("/console/history", RequiredPrivilege::KeyOwner),
+    ("/console/stream", RequiredPrivilege::Root),
+    ("/console/watchers", RequiredPrivilege::Root),
+    ("/console/slow", RequiredPrivilege::Root),
+    ("/console/usage/du", RequiredPrivilege::Root),
+    ("/console/usage/top", RequiredPrivilege::Root),
+    ("/console/usage/quotas", RequiredPrivilege::Root),
 ];
 
 /// Path prefixes of the individual health checks, the console's static files and the gateway.
@@ -77,7 +77,7 @@ pub fn all() -> Vec<Route> {
     [gateway(&rpcs), pages(&rpcs), rpcs].concat()
 }
 
-pub fn rpc(method: &str, request: Vec<u8>, level: Level) -> Route {
+pub fn rpc(method: &str, request: Vec<u8>, level: RequiredPrivilege) -> Route {
     Route {
         path: format!("/{method}"),
         payload: Payload::Grpc(request),
@@ -94,7 +94,7 @@ pub fn watch() -> Route {
     rpc(
         WATCH,
         pb::WatchRequest { request_union }.encode_to_vec(),
-        Level::KeyOwner,
+        RequiredPrivilege::KeyOwner,
     )
 }
 
@@ -107,17 +107,21 @@ fn rpcs() -> Vec<Route> {
     let mut routes = vec![watch()];
     for case in methods::all() {
         let level = match case.open {
-            AllowedUsers::Anything | AllowedUsers::Everybody => Level::Public,
+            AllowedUsers::Anything | AllowedUsers::Everybody => RequiredPrivilege::Public,
             AllowedUsers::Users if WITHOUT_KEYS.contains(&case.method.split_once('/').unwrap().1) => {
-                Level::AnyUser
+                RequiredPrivilege::AnyUser
             }
-            AllowedUsers::Users => Level::KeyOwner,
-            AllowedUsers::Root => Level::Root,
+            AllowedUsers::Users => RequiredPrivilege::KeyOwner,
+            AllowedUsers::Root => RequiredPrivilege::Root,
         };
         routes.push(rpc(case.method, case.request, level));
     }
     for method in ["etcdserverpb.KV/Range", "etcdserverpb.KV/RangeStream"] {
-        routes.push(rpc(method, serializable.encode_to_vec(), Level::KeyOwner));
+        routes.push(rpc(
+            method,
+            serializable.encode_to_vec(),
+            RequiredPrivilege::KeyOwner,
+        ));
     }
     for (service, methods) in METHODS {
         for (method, _) in *methods {
@@ -181,7 +185,7 @@ fn pages(rpcs: &[Route]) -> Vec<Route> {
     for path in &paths {
         assert!(PAGES.iter().any(|(page, _)| page == path), "add {path} to PAGES");
     }
-    let route = |&(page, level): &(&str, Level)| {
+    let route = |&(page, level): &(&str, RequiredPrivilege)| {
         assert!(paths.iter().any(|path| path == page), "{page} was not found");
         Route {
             path: format!("{page}?key=YQ"),

@@ -2,7 +2,7 @@
 
 use super::DENIALS;
 use super::cluster::Cluster;
-use super::routes::{self, Level, Route, rpc};
+use super::routes::{self, RequiredPrivilege, Route, rpc};
 use super::transport::{next, open};
 use crate::auth::methods;
 use almadia_command::{AuthChangeKind, UserRole};
@@ -34,16 +34,16 @@ fn streams() -> Vec<Route> {
     let range = methods::range_stream("c", "d");
     vec![
         routes::watch(),
-        rpc(range.method, range.request, Level::KeyOwner),
+        rpc(range.method, range.request, RequiredPrivilege::KeyOwner),
         rpc(
             "almadia.v1.History/Changes",
             changes.encode_to_vec(),
-            Level::KeyOwner,
+            RequiredPrivilege::KeyOwner,
         ),
         rpc(
             "v3electionpb.Election/Observe",
             observe.encode_to_vec(),
-            Level::KeyOwner,
+            RequiredPrivilege::KeyOwner,
         ),
     ]
 }
@@ -65,7 +65,11 @@ async fn open_all(
 }
 
 async fn check_ended_by(cluster: &Cluster, token: Option<&str>, change: impl Future) {
-    let snapshot = rpc("etcdserverpb.Maintenance/Snapshot", Vec::new(), Level::Root);
+    let snapshot = rpc(
+        "etcdserverpb.Maintenance/Snapshot",
+        Vec::new(),
+        RequiredPrivilege::Root,
+    );
     let opened = open_all(cluster, [vec![snapshot], streams()].concat(), token).await;
     change.await;
     cluster.put("a", 2).await;
@@ -73,7 +77,7 @@ async fn check_ended_by(cluster: &Cluster, token: Option<&str>, change: impl Fut
     for (route, mut messages) in opened {
         let mut result = next(&route, &mut messages).await;
         for _ in 0..BUFFERED_MAX {
-            if result.is_ok() && route.level == Level::Root {
+            if result.is_ok() && route.level == RequiredPrivilege::Root {
                 result = next(&route, &mut messages).await;
             }
         }
@@ -108,7 +112,7 @@ async fn unread_streams_and_waiting_campaign_hold_no_view() {
     let cluster = filled().await;
     let member = cluster.world.member(cluster.follower);
     let (edge, campaign) = (cluster.edge(cluster.follower), methods::campaign("b", 5));
-    let campaign = rpc(campaign.method, campaign.request, Level::KeyOwner);
+    let campaign = rpc(campaign.method, campaign.request, RequiredPrivilege::KeyOwner);
     let mut waiting = Box::pin(open(&edge, &campaign, None));
     assert!(timeout(Duration::from_millis(500), &mut waiting).await.is_err());
     let view = Arc::downgrade(&member.view());
@@ -133,7 +137,11 @@ async fn secret_rotation_ends_streams_and_rejects_forged_tokens() {
         name: "almadia-token-secret".into(),
         ..Default::default()
     };
-    let add = rpc("etcdserverpb.Auth/UserAdd", add.encode_to_vec(), Level::Root);
+    let add = rpc(
+        "etcdserverpb.Auth/UserAdd",
+        add.encode_to_vec(),
+        RequiredPrivilege::Root,
+    );
     check_ended_by(
         &cluster,
         Some(&tokens.root),

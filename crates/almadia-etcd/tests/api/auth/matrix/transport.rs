@@ -47,7 +47,7 @@ pub async fn open(
         request.metadata_mut().insert("token", token.parse().unwrap());
     }
     let mut client = tonic::client::Grpc::new(edge.clone());
-    let response = client.server_streaming(request, route.path.parse().unwrap(), crate::raw::Raw);
+    let response = client.server_streaming(request, route.path.parse().unwrap(), crate::raw::RawCodec);
     Ok(response.await.map_err(text)?.into_inner())
 }
 

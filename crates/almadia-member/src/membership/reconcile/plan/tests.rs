@@ -55,7 +55,12 @@ fn observed(
 }
 
 #[track_caller]
-fn check(members: &[(u32, &str)], target_size: Option<u32>, pending_members: &[(u32, u64)], expected: &Step) {
+fn check(
+    members: &[(u32, &str)],
+    target_size: Option<u32>,
+    pending_members: &[(u32, u64)],
+    expected: &ReconcileStep,
+) {
     let step = next(&observed(members, target_size, pending_members));
     assert_eq!(
         step, *expected,
@@ -67,66 +72,88 @@ const THREE: [(u32, &str); 3] = [(0, "v"), (1, "v"), (2, "v")];
 
 #[test]
 fn no_new_change_at_target_size_or_during_another_change() {
-    check(&THREE, Some(3), &[], &Step::Rest);
-    check(&THREE, None, &[], &Step::Rest);
-    check(&[(0, "v"), (1, "v"), (2, "vd")], Some(3), &[], &Step::Rest);
+    check(&THREE, Some(3), &[], &ReconcileStep::Rest);
+    check(&THREE, None, &[], &ReconcileStep::Rest);
+    check(
+        &[(0, "v"), (1, "v"), (2, "vd")],
+        Some(3),
+        &[],
+        &ReconcileStep::Rest,
+    );
     let mut busy = observed(&THREE, Some(5), &[(3, 9)]);
     busy.is_committed = false;
-    assert_eq!(next(&busy), Step::Wait(Reason::UnderWay));
+    assert_eq!(next(&busy), ReconcileStep::Wait(ReconcileWaitReason::UnderWay));
     let joint = ObservedCluster {
         is_joint: true,
         ..observed(&THREE, Some(5), &[(3, 9)])
     };
-    assert_eq!(next(&joint), Step::Settle, "what was begun is ended first");
+    assert_eq!(
+        next(&joint),
+        ReconcileStep::Settle,
+        "what was begun is ended first"
+    );
 }
 
 #[test]
 fn scale_up_adds_one_learner_at_a_time() {
     let five = Some(5);
-    check(&THREE, five, &[], &Step::Rest);
+    check(&THREE, five, &[], &ReconcileStep::Rest);
     check(
         &THREE,
         five,
         &[(4, 8), (3, 9)],
-        &Step::Admit(pending_member(3, 9)),
+        &ReconcileStep::Admit(pending_member(3, 9)),
     );
     let coming = [(0, "v"), (1, "v"), (2, "v"), (3, "lud")];
-    check(&coming, five, &[(4, 8)], &Step::Admit(pending_member(4, 8)));
+    check(
+        &coming,
+        five,
+        &[(4, 8)],
+        &ReconcileStep::Admit(pending_member(4, 8)),
+    );
     let fresh = ObservedCluster {
         is_fresh: true,
         ..observed(&coming, five, &[(4, 8)])
     };
-    assert_eq!(next(&fresh), Step::Wait(Reason::Coming("m-3".into())));
+    assert_eq!(
+        next(&fresh),
+        ReconcileStep::Wait(ReconcileWaitReason::Coming("m-3".into()))
+    );
     let behind = [(0, "v"), (1, "v"), (2, "v"), (3, "lb")];
     check(
         &behind,
         five,
         &[(4, 8)],
-        &Step::Wait(Reason::CatchingUp("m-3".into())),
+        &ReconcileStep::Wait(ReconcileWaitReason::CatchingUp("m-3".into())),
     );
     let ready = [(0, "v"), (1, "v"), (2, "v"), (3, "l")];
-    check(&ready, five, &[(4, 8)], &Step::Promote(MemberId(4)));
+    check(&ready, five, &[(4, 8)], &ReconcileStep::Promote(MemberId(4)));
     // Two of four voters would not be a majority.
     let unhealthy = [(0, "v"), (1, "vd"), (2, "vd"), (3, "l")];
     check(
         &unhealthy,
         five,
         &[],
-        &Step::Wait(Reason::Unhealthy("m-3".into())),
+        &ReconcileStep::Wait(ReconcileWaitReason::Unhealthy("m-3".into())),
     );
-    check(&[(0, "v"), (1, "l")], Some(2), &[], &Step::Promote(MemberId(2)));
+    check(
+        &[(0, "v"), (1, "l")],
+        Some(2),
+        &[],
+        &ReconcileStep::Promote(MemberId(2)),
+    );
 }
 
 #[test]
 fn ineligible_member_is_not_admitted() {
-    check(&THREE, Some(3), &[(3, 9)], &Step::Rest);
+    check(&THREE, Some(3), &[(3, 9)], &ReconcileStep::Rest);
     check(
         &THREE,
         None,
         &[(3, 9)],
-        &Step::Wait(Reason::SizeUnknown("m-3".into())),
+        &ReconcileStep::Wait(ReconcileWaitReason::SizeUnknown("m-3".into())),
     );
-    check(&THREE, Some(0), &[(2, 9)], &Step::Rest);
+    check(&THREE, Some(0), &[(2, 9)], &ReconcileStep::Rest);
     let stranger = PendingMember {
         rank: None,
         ..pending_member(3, 9)
@@ -135,25 +162,41 @@ fn ineligible_member_is_not_admitted() {
         pending_members: vec![stranger.clone()],
         ..observed(&THREE, Some(5), &[])
     };
-    assert_eq!(next(&with), Step::Rest);
-    assert_eq!(obstacle(&with, &stranger), Some(Reason::Stranger("m-3".into())));
+    assert_eq!(next(&with), ReconcileStep::Rest);
+    assert_eq!(
+        obstacle(&with, &stranger),
+        Some(ReconcileWaitReason::Stranger("m-3".into()))
+    );
     let refused = obstacle(&observed(&THREE, Some(3), &[]), &pending_member(3, 9));
-    assert_eq!(refused, Some(Reason::BeyondTargetSize("m-3".into(), 3)));
+    assert_eq!(
+        refused,
+        Some(ReconcileWaitReason::BeyondTargetSize("m-3".into(), 3))
+    );
 }
 
 /// After a disk loss, a single change removes the old member and promotes the new one.
 #[test]
 fn dead_member_with_same_name_is_replaced() {
     let lost = [(0, "v"), (1, "vd"), (2, "v")];
-    check(&lost, Some(3), &[(1, 9)], &Step::Admit(pending_member(1, 9)));
-    check(&lost, None, &[(1, 9)], &Step::Admit(pending_member(1, 9)));
-    let swap = Step::Swap {
+    check(
+        &lost,
+        Some(3),
+        &[(1, 9)],
+        &ReconcileStep::Admit(pending_member(1, 9)),
+    );
+    check(
+        &lost,
+        None,
+        &[(1, 9)],
+        &ReconcileStep::Admit(pending_member(1, 9)),
+    );
+    let swap = ReconcileStep::Swap {
         new: MemberId(4),
         dead: MemberId(2),
     };
     check(&[(0, "v"), (1, "vd"), (2, "v"), (1, "l")], Some(3), &[], &swap);
     check(&[(0, "v"), (1, "vd"), (2, "v"), (1, "l")], None, &[], &swap);
-    let unhealthy = Step::Wait(Reason::Unhealthy("m-1".into()));
+    let unhealthy = ReconcileStep::Wait(ReconcileWaitReason::Unhealthy("m-1".into()));
     check(
         &[(0, "v"), (1, "vd"), (2, "vd"), (1, "l")],
         Some(3),
@@ -165,14 +208,14 @@ fn dead_member_with_same_name_is_replaced() {
         &lost,
         Some(5),
         &[(3, 8), (1, 9)],
-        &Step::Admit(pending_member(1, 9)),
+        &ReconcileStep::Admit(pending_member(1, 9)),
     );
 }
 
 /// The old pod still runs on a node that the node controller considers lost. It remains the member while it responds.
 #[test]
 fn reachable_member_with_same_name_is_not_replaced() {
-    let lives = Step::Wait(Reason::PredecessorReachable("m-1".into()));
+    let lives = ReconcileStep::Wait(ReconcileWaitReason::PredecessorReachable("m-1".into()));
     check(&THREE, Some(3), &[(1, 9)], &lives);
     check(&[(0, "v"), (1, "v"), (2, "v"), (1, "l")], Some(3), &[], &lives);
 }
@@ -180,18 +223,18 @@ fn reachable_member_with_same_name_is_not_replaced() {
 #[test]
 fn learner_that_lost_its_disk_is_superseded() {
     let lost = [(0, "v"), (1, "v"), (2, "v"), (3, "lud")];
-    check(&lost, Some(4), &[(3, 1004)], &Step::Rest);
+    check(&lost, Some(4), &[(3, 1004)], &ReconcileStep::Rest);
     check(
         &lost,
         Some(4),
         &[(3, 9)],
-        &Step::Remove(MemberId(4), RemovalReason::Superseded),
+        &ReconcileStep::Remove(MemberId(4), RemovalReason::Superseded),
     );
     let mut late = observed(&lost, Some(4), &[(3, 9)]);
     late.pending_members[0].has_asked_since = false;
     assert_eq!(
         next(&late),
-        Step::Wait(Reason::UnderWay),
+        ReconcileStep::Wait(ReconcileWaitReason::UnderWay),
         "a late question of one that is gone"
     );
     let itself = ObservedCluster {
@@ -200,7 +243,7 @@ fn learner_that_lost_its_disk_is_superseded() {
     };
     assert_eq!(
         next(&itself),
-        Step::Wait(Reason::Coming("m-3".into())),
+        ReconcileStep::Wait(ReconcileWaitReason::Coming("m-3".into())),
         "it asks by its new id"
     );
     let lives = [(0, "v"), (1, "v"), (2, "v"), (3, "lb")];
@@ -208,29 +251,32 @@ fn learner_that_lost_its_disk_is_superseded() {
         &lives,
         Some(4),
         &[(3, 9)],
-        &Step::Wait(Reason::PredecessorReachable("m-3".into())),
+        &ReconcileStep::Wait(ReconcileWaitReason::PredecessorReachable("m-3".into())),
     );
 }
 
 #[test]
 fn replacement_is_removed_when_predecessor_returns() {
     let back = [(0, "v"), (1, "v"), (2, "v"), (1, "ld")];
-    let goes = Step::Remove(MemberId(4), RemovalReason::Superseded);
+    let goes = ReconcileStep::Remove(MemberId(4), RemovalReason::Superseded);
     check(&back, Some(3), &[], &goes);
     check(&back, None, &[], &goes);
     let may_come = ObservedCluster {
         is_fresh: true,
         ..observed(&back, Some(3), &[])
     };
-    assert_eq!(next(&may_come), Step::Wait(Reason::Coming("m-1".into())));
+    assert_eq!(
+        next(&may_come),
+        ReconcileStep::Wait(ReconcileWaitReason::Coming("m-1".into()))
+    );
     // While both are unreachable, either of them may return.
     check(
         &[(0, "v"), (1, "vd"), (2, "v"), (1, "ld")],
         Some(3),
         &[],
-        &Step::Rest,
+        &ReconcileStep::Rest,
     );
-    let lives = Step::Wait(Reason::PredecessorReachable("m-1".into()));
+    let lives = ReconcileStep::Wait(ReconcileWaitReason::PredecessorReachable("m-1".into()));
     check(&[(0, "v"), (1, "v"), (2, "v"), (1, "l")], Some(3), &[], &lives);
 }
 
@@ -238,10 +284,10 @@ fn replacement_is_removed_when_predecessor_returns() {
 #[test]
 fn scale_down_removes_highest_rank_first() {
     let five = [(0, "v"), (1, "v"), (2, "v"), (3, "v"), (4, "v")];
-    let goes = |id| Step::Remove(MemberId(id), RemovalReason::Surplus(3));
+    let goes = |id| ReconcileStep::Remove(MemberId(id), RemovalReason::Surplus(3));
     check(&five, Some(3), &[], &goes(5));
     check(&five[..4], Some(3), &[], &goes(4));
-    check(&five, Some(0), &[], &Step::Rest);
+    check(&five, Some(0), &[], &ReconcileStep::Rest);
     let dead_first = [(0, "v"), (1, "v"), (2, "v"), (3, "vd"), (4, "v")];
     check(&dead_first, Some(3), &[], &goes(4));
     let unsafe_now = [(0, "v"), (1, "vd"), (2, "v")];
@@ -249,12 +295,12 @@ fn scale_down_removes_highest_rank_first() {
         &unsafe_now,
         Some(2),
         &[],
-        &Step::Wait(Reason::Unhealthy("m-2".into())),
+        &ReconcileStep::Wait(ReconcileWaitReason::Unhealthy("m-2".into())),
     );
     let leader_goes = [(4, "v"), (1, "vb"), (2, "v"), (3, "v")];
-    check(&leader_goes, Some(3), &[], &Step::HandOver(MemberId(3)));
+    check(&leader_goes, Some(3), &[], &ReconcileStep::HandOver(MemberId(3)));
     // A running member that has not seen the target size is skipped. A dead member is removed regardless.
-    let unaware = Step::Wait(Reason::Unaware("m-4".into()));
+    let unaware = ReconcileStep::Wait(ReconcileWaitReason::Unaware("m-4".into()));
     let newest = [(0, "v"), (1, "v"), (2, "v"), (4, "va")];
     check(&newest, Some(3), &[], &unaware);
     check(
@@ -282,7 +328,7 @@ fn no_member_is_removed_while_it_serves_clients() {
         let observed = observed(members, Some(3), &[]);
         let mut ids = observed.members.iter().map(|one| one.id);
         let awaited = ids.find(|id| awaits_clients_of(&observed, *id));
-        let waits = matches!(next(&observed), Step::Wait(Reason::Serves(_, id)) if Some(id) == awaited);
+        let waits = matches!(next(&observed), ReconcileStep::Wait(ReconcileWaitReason::Serves(_, id)) if Some(id) == awaited);
         assert_eq!(waits, awaited.is_some());
         awaited
     };
@@ -291,14 +337,14 @@ fn no_member_is_removed_while_it_serves_clients() {
         awaited(&[zero, one, two, (3, "vs"), (4, "vs")]),
         Some(MemberId(5))
     );
-    let goes = |id| Step::Remove(MemberId(id), RemovalReason::Surplus(3));
+    let goes = |id| ReconcileStep::Remove(MemberId(id), RemovalReason::Surplus(3));
     for (members, expected) in [
         ([zero, one, two, (3, "vs"), (4, "v")], goes(5)),
         ([zero, one, two, (3, "v"), (4, "vs")], goes(4)),
         ([zero, one, two, (3, "vs"), (4, "vsd")], goes(5)),
         (
             [(4, "vs"), one, two, (3, "vs"), zero],
-            Step::HandOver(MemberId(5)),
+            ReconcileStep::HandOver(MemberId(5)),
         ),
     ] {
         assert_eq!(awaited(&members), None);
@@ -311,9 +357,18 @@ fn no_member_is_removed_while_it_serves_clients() {
 #[test]
 fn quorum_never_depends_on_a_skipped_member() {
     for (last, expected) in [
-        ("va", Step::Wait(Reason::Unaware("m-2".into()))),
-        ("vs", Step::Wait(Reason::Serves("m-2".into(), MemberId(3)))),
-        ("vd", Step::Remove(MemberId(3), RemovalReason::Surplus(1))),
+        (
+            "va",
+            ReconcileStep::Wait(ReconcileWaitReason::Unaware("m-2".into())),
+        ),
+        (
+            "vs",
+            ReconcileStep::Wait(ReconcileWaitReason::Serves("m-2".into(), MemberId(3))),
+        ),
+        (
+            "vd",
+            ReconcileStep::Remove(MemberId(3), RemovalReason::Surplus(1)),
+        ),
     ] {
         check(&[(0, "v"), (1, "v"), (2, last)], Some(1), &[], &expected);
     }
@@ -324,9 +379,9 @@ fn quorum_never_depends_on_a_skipped_member() {
 fn unranked_members_are_ignored() {
     let mut with = observed(&[(0, "v"), (1, "v"), (2, "v"), (3, "v")], Some(3), &[]);
     with.members[3].rank = None;
-    assert_eq!(next(&with), Step::Rest);
+    assert_eq!(next(&with), ReconcileStep::Rest);
     with.members[3].votes = false;
-    assert_eq!(next(&with), Step::Rest, "a learner that is to stay one");
+    assert_eq!(next(&with), ReconcileStep::Rest, "a learner that is to stay one");
 }
 
 fn situations() -> impl Strategy<Value = ObservedCluster> {
@@ -394,21 +449,21 @@ proptest! {
         let find = |id: MemberId| observed.members.iter().find(|one| one.id == id).unwrap();
         let step = next(&observed);
         if !observed.is_committed || observed.is_joint {
-            prop_assert!(matches!(step, Step::Wait(Reason::UnderWay) | Step::Settle));
+            prop_assert!(matches!(step, ReconcileStep::Wait(ReconcileWaitReason::UnderWay) | ReconcileStep::Settle));
         }
         match step {
-            Step::Promote(id) => {
+            ReconcileStep::Promote(id) => {
                 prop_assert!(is_healthy(&observed, None, None) && is_healthy(&observed, Some(id), None));
                 let one = find(id);
                 prop_assert!(one.is_unattended && one.is_heard && one.is_caught_up && one.is_started && !one.votes);
                 prop_assert!(observed.members.iter().all(|other| !other.votes || other.rank != one.rank));
             }
-            Step::Swap { new, dead } => {
+            ReconcileStep::Swap { new, dead } => {
                 prop_assert!(is_healthy(&observed, None, None) && is_healthy(&observed, Some(new), Some(dead)));
                 prop_assert!(find(new).rank == find(dead).rank && !find(dead).is_heard && dead != observed.own);
                 prop_assert!(!find(new).votes && find(new).is_caught_up);
             }
-            Step::Remove(id, why) => {
+            ReconcileStep::Remove(id, why) => {
                 let one = find(id);
                 prop_assert!(id != observed.own);
                 prop_assert!(!one.votes || is_healthy(&observed, None, Some(id)));
@@ -429,17 +484,17 @@ proptest! {
                     }
                 }
             }
-            Step::Admit(pending_member) => {
+            ReconcileStep::Admit(pending_member) => {
                 let rank = pending_member.rank.unwrap();
                 prop_assert!(observed.target_size.is_none_or(|target_size| rank < target_size));
                 prop_assert!(observed.members.iter().all(|one| one.rank != Some(rank) || !one.is_heard));
                 prop_assert!(observed.members.iter().all(|one| one.instance == 0 || one.instance != pending_member.instance));
                 prop_assert_eq!(obstacle(&observed, &pending_member), None);
             }
-            Step::HandOver(to) => {
+            ReconcileStep::HandOver(to) => {
                 prop_assert!(to != observed.own && find(to).votes && find(to).is_heard && find(to).is_caught_up);
             }
-            Step::Rest | Step::Wait(_) | Step::Settle => {}
+            ReconcileStep::Rest | ReconcileStep::Wait(_) | ReconcileStep::Settle => {}
         }
     }
 
@@ -460,29 +515,29 @@ proptest! {
                 .map(|rank| pending_member(rank, u64::from(rank) + 5000))
                 .collect();
             match next(&now) {
-                Step::Admit(pending_member) => {
+                ReconcileStep::Admit(pending_member) => {
                     next_id += 1;
                     let rank = pending_member.rank.unwrap();
                     let mut new = seen(next_id, rank, "l");
                     new.instance = pending_member.instance;
                     now.members.push(new);
                 }
-                Step::Promote(id) => now.members.iter_mut().find(|one| one.id == id).unwrap().votes = true,
-                Step::Swap { new, dead } => {
+                ReconcileStep::Promote(id) => now.members.iter_mut().find(|one| one.id == id).unwrap().votes = true,
+                ReconcileStep::Swap { new, dead } => {
                     now.members.iter_mut().find(|one| one.id == new).unwrap().votes = true;
                     now.members.retain(|one| one.id != dead);
                 }
-                Step::Remove(id, _) => now.members.retain(|one| one.id != id),
-                Step::Wait(Reason::Serves(_, id)) => {
+                ReconcileStep::Remove(id, _) => now.members.retain(|one| one.id != id),
+                ReconcileStep::Wait(ReconcileWaitReason::Serves(_, id)) => {
                     prop_assert!(awaits_clients_of(&now, id));
                     now.members.iter_mut().find(|one| one.id == id).unwrap().serves_clients = false;
                 }
-                Step::HandOver(to) => now.own = to,
-                Step::Rest => break,
+                ReconcileStep::HandOver(to) => now.own = to,
+                ReconcileStep::Rest => break,
                 step => prop_assert!(false, "{step:?} in {now:?}"),
             }
         }
-        prop_assert_eq!(next(&now), Step::Rest);
+        prop_assert_eq!(next(&now), ReconcileStep::Rest);
         let mut ranks: Vec<u32> = now.members.iter().map(|one| one.rank.unwrap()).collect();
         ranks.sort_unstable();
         prop_assert_eq!(ranks, (0..target_size).collect::<Vec<u32>>());

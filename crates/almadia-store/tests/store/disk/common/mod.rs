@@ -96,7 +96,7 @@ pub fn compact(revision: i64) -> Command {
 
 /// The observable state of a view: its readable data and its metadata.
 #[derive(Clone, Debug, PartialEq)]
-pub struct State {
+pub struct ObservableState {
     pub applied: (LogIndex, Term),
     pub revision: i64,
     pub compacted: i64,
@@ -108,7 +108,7 @@ pub struct State {
 }
 
 /// Captures the observable state of a view.
-pub fn state_of(view: &View) -> State {
+pub fn state_of(view: &View) -> ObservableState {
     let everything = Range {
         key: Bytes::from_static(&[0]),
         range_end: Bytes::from_static(&[0]),
@@ -119,7 +119,7 @@ pub fn state_of(view: &View) -> State {
         .range(&everything)
         .expect("the compacted revision can be read")
         .records;
-    State {
+    ObservableState {
         applied: view.applied(),
         revision: view.revision().0,
         compacted: view.compacted().0,
@@ -204,12 +204,12 @@ impl Member {
     }
 
     /// Returns the state that a restart would have to recover if a checkpoint were taken now.
-    pub fn state(&mut self) -> State {
+    pub fn state(&mut self) -> ObservableState {
         state_of(&self.view())
     }
 
     /// Writes a checkpoint and returns the checkpointed state.
-    pub fn checkpoint(&mut self) -> Result<State, StorageError> {
+    pub fn checkpoint(&mut self) -> Result<ObservableState, StorageError> {
         let view = self.view();
         self.disk_store.checkpoint(&view)?;
         Ok(state_of(&view))
@@ -233,7 +233,7 @@ impl Member {
     }
 
     /// Restarts without writing a checkpoint. Returns the recovered state.
-    pub fn restart(&mut self) -> State {
+    pub fn restart(&mut self) -> ObservableState {
         let (disk_store, store) = open(&self.disk, self.options).expect("the state opens");
         (self.disk_store, self.store) = (disk_store, store);
         let found = self.state();

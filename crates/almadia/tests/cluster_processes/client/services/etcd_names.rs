@@ -12,10 +12,10 @@ use crate::client::process::unused_address;
 use almadia_test_server::FakeMember;
 
 /// Standard output, standard error and the exit code.
-type Outcome = (String, String, i32);
+type ProcessOutput = (String, String, i32);
 
 /// Runs a command line, including the program name, in `directory` and with no usable temporary directory.
-fn run_in(directory: &Path, endpoints: &str, line: &str, input: &str) -> Outcome {
+fn run_in(directory: &Path, endpoints: &str, line: &str, input: &str) -> ProcessOutput {
     let mut stdin = tempfile::tempfile().unwrap();
     stdin.write_all(input.as_bytes()).unwrap();
     stdin.rewind().unwrap();
@@ -38,7 +38,7 @@ fn run_in(directory: &Path, endpoints: &str, line: &str, input: &str) -> Outcome
     )
 }
 
-fn run(endpoints: &str, line: &str, input: &str) -> Outcome {
+fn run(endpoints: &str, line: &str, input: &str) -> ProcessOutput {
     run_in(Path::new("/"), endpoints, line, input)
 }
 
