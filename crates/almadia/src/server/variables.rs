@@ -158,7 +158,7 @@ mod tests {
                 assert_eq!(warnings(&format!("{service}_{suffix}"), text), Ok(String::new()));
             }
         }
-        let reference = include_str!("../../../../docs/reference/commands.md");
+        let reference = std::fs::read_to_string("../../docs/reference/commands.md").unwrap();
         let words = reference.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_');
         for key in words.filter(|word| word.starts_with("ALMADIA_") && !word.ends_with('_')) {
             let is_setting = table::settings().any(|setting| setting.environment() == key);
