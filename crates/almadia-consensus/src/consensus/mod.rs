@@ -185,13 +185,8 @@ impl Consensus {
         let raft = starting.await.map_err(ended)?;
         running.get_or_init(|| raft.metrics());
         elections::campaign_after(&raft, own, voted, vote_delay);
-        let lease = LeaderLease::new(
-            own,
-            &raft,
-            announced.clone(),
-            saved_term.clone(),
-            liveness.clone(),
-        );
+        let term = saved_term.clone();
+        let lease = LeaderLease::new(own, &raft, announced.clone(), term, liveness.clone());
         let (last_contact, term) = (LastContact::default(), saved_term.clone());
         let (standing, raft_status) =
             leader_state::follow(&raft, own, metrics.clone(), last_contact.clone(), term);
