@@ -1,8 +1,8 @@
 //! Benchmarks any etcd v3 cluster, or compares two: `almadia bench`.
 //!
-//! Each workload `WorkloadKind` runs as a `SliceConfig` against a `TargetCluster`. Slices are aggregated into a `WorkloadSummary`, and summaries
-//! into a table. A `Disturbance` runs as a `DisturbanceRun`, which measures writes before and during it. `engine` generates the
-//! load. The benchmark reports measurements without applying thresholds.
+//! Each workload runs in slices against a `TargetCluster`. Slices are aggregated into a `WorkloadSummary`, and summaries
+//! into a table. A `DisturbanceRun` measures writes before and during a disturbance. `engine` generates the load. The
+//! benchmark reports measurements without applying thresholds.
 
 mod command;
 mod disturbance;
@@ -164,7 +164,7 @@ pub fn run(arguments: &BenchArguments, global: &GlobalOptions) -> ExitCode {
     run_as(arguments, global, &LoginArguments::default())
 }
 
-/// Runs the benchmark as the given user, who needs read and write permission for the prefix `almadia-bench`.
+/// Runs the benchmark as the given user. It requires read and write permission for the prefix `almadia-bench`.
 pub fn run_as(arguments: &BenchArguments, global: &GlobalOptions, login: &LoginArguments) -> ExitCode {
     run_with_arrivals(arguments, ArrivalDistribution::Even, global, login)
 }

@@ -57,6 +57,7 @@ pub type CertificateExpiries = Vec<(&'static str, i64)>;
 #[derive(Clone, Debug, Default)]
 pub struct Traffic {
     peers: Arc<Mutex<BTreeMap<MemberId, Arc<PeerTraffic>>>>,
+    /// Counters for connections whose peer was not identified.
     pub strangers: Arc<UnidentifiedConnections>,
 }
 
