@@ -60,7 +60,7 @@ impl Pages {
             let (now, later) = rest.split_at(rest.len().min(PAGE_BYTES - start));
             let slot = &mut self.pages[page];
             // Preallocated files are mostly zeros: they cost no memory.
-            if slot.is_some() || now.iter().any(|byte| *byte != 0) {
+            if slot.is_some() || *now != [0; PAGE_BYTES][..now.len()] {
                 let bytes = Arc::make_mut(slot.get_or_insert_with(|| Arc::new([0; PAGE_BYTES])));
                 bytes[start..start + now.len()].copy_from_slice(now);
             }
