@@ -15,28 +15,27 @@ def cargo(*arguments: str) -> list[dict[str, Any]]:
     return [json.loads(line) for line in output.splitlines()]
 
 
-def artifacts(*arguments: str) -> set[Path]:
-    """Returns the files that a command uses, compiled now or earlier. Their names depend on features and profile."""
+def artifacts(*arguments: str) -> dict[int, Path]:
+    """Returns the files that a command uses, compiled now or earlier, by inode: Cargo gives some a second name."""
     messages = cargo(*arguments, "--message-format=json")
-    return {Path(name) for message in messages for name in message.get("filenames", [])}
+    return {Path(name).stat().st_ino: Path(name) for message in messages for name in message.get("filenames", [])}
 
 
 def documents_in(artifact: Path) -> list[str]:
-    """Returns the Markdown files that the compiler read for an artifact."""
+    """Returns the repository's Markdown files that the compiler read for an artifact."""
     inputs = artifact.with_name(artifact.stem.removeprefix("lib") + ".d")
-    return [word for word in inputs.read_text().split() if word.endswith(".md")] if inputs.exists() else []
+    names = inputs.read_text().split() if inputs.exists() else []
+    return [name for name in names if name.endswith(".md") and (ROOT / name).is_relative_to(ROOT)]
 
 
 def main() -> None:
     shared = artifacts("test", "--workspace", "--no-run")
-    own = [path for path in shared if "almadia" in path.name or not path.suffix]
-    if documents := {name for path in own for name in documents_in(path) if (ROOT / name).is_relative_to(ROOT)}:
+    if documents := {name for path in shared.values() for name in documents_in(path)}:
         sys.exit(f"FAILED: an edit of {', '.join(sorted(documents))} causes a rebuild; read it at run time")
     packages = cargo("metadata", "--no-deps", "--format-version=1")[0]["packages"]
     tested = [package["name"] for package in packages if any(target["test"] for target in package["targets"])]
     for command in [["build"], *(["test", "--no-run", "-p", name] for name in tested)]:
-        if extra := artifacts(*command) - shared:
-            names = " ".join(sorted(path.name for path in extra))
+        if names := " ".join(path.name for inode, path in artifacts(*command).items() if inode not in shared):
             sys.exit(f"FAILED: `cargo {' '.join(command)}` compiles again (see CONTRIBUTING.md, Dependencies): {names}")
     print(f"shared-build.py: ok: the binary and the tests of {len(tested)} crates share one build")
 
