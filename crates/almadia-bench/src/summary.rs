@@ -22,7 +22,7 @@ pub struct ClusterMetrics {
     pub p99_ms: Option<f64>,
     /// 99.9th percentile latency.
     pub p99_9_ms: Option<f64>,
-    /// Maximum latency across all slices.
+    /// Maximum latency across all runs.
     pub max_ms: Option<f64>,
     /// Bytes written per operation to the cluster's disk, or to all disks of this machine.
     pub disk_bytes: Option<f64>,

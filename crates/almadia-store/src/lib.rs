@@ -50,7 +50,7 @@ pub use lease::{HeldKey, Lease, LeaseChange, LeaseTable};
 pub use outcome::{
     AuthRefusal, CommandResponse, ImportRefusal, OpResult, Outcome, RangeResult, Refusal, TxnResult,
 };
-pub use paging::{BlockingRunner, Memory, MemoryPlan, MemoryShare, PagingBudget};
+pub use paging::{BlockingRunner, Memory, MemoryConsumer, MemoryPlan, PagingBudget};
 pub use provenance::Provenance;
 pub use quota::{QuotaExceeded, QuotaStatus, QuotaTable};
 pub use record::{KEY_BYTES_MAX, Position, Record, RecordError, RecordParts};
@@ -71,3 +71,6 @@ pub use self::{
 
 #[doc(hidden)]
 pub use self::{CompactionHashState as Sealed, UnreadableValueError as Unreadable, ViewHandle as Views};
+
+#[doc(hidden)]
+pub use self::MemoryConsumer as MemoryShare;

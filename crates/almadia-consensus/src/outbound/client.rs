@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// Sends requests to one peer over its control link. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct PeerRequests {
+pub(super) struct ControlClient {
     pub(super) own: MemberId,
     pub(super) target: u64,
     pub(super) control: Arc<ControlLink>,
@@ -27,7 +27,7 @@ pub(super) struct PeerRequests {
     pub(super) liveness: Arc<Liveness>,
 }
 
-impl PeerRequests {
+impl ControlClient {
     pub(super) async fn send(
         &self,
         request: RequestKind,
@@ -71,7 +71,7 @@ impl PeerRequests {
 
 /// openraft's client for one peer.
 pub struct PeerClient {
-    pub(super) requests: PeerRequests,
+    pub(super) requests: ControlClient,
     pub(super) peer_address: CurrentPeerAddress,
     pub(super) network: Arc<dyn PeerNetwork>,
     pub(super) state: OutboundSnapshotSource,

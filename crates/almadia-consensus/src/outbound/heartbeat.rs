@@ -6,7 +6,7 @@
 //! whether the leader accepts writes and keeps sending heartbeats. The leader lease uses the actual send times in
 //! [`PeerContacts`](crate::liveness::PeerContacts).
 
-use super::client::{PeerClient, PeerRequests};
+use super::client::{ControlClient, PeerClient};
 use super::error::{RpcError, network_error};
 use crate::liveness::HeartbeatResponse;
 use crate::raft::{TypeConfig, to_position};
@@ -78,7 +78,7 @@ pub(super) async fn send(
 
 /// Waits for the response to one heartbeat and records it.
 async fn exchange(
-    requests: PeerRequests,
+    requests: ControlClient,
     heartbeat: WireHeartbeat,
     limit: Duration,
 ) -> Result<WireHeartbeatResponse, RpcError> {

@@ -18,7 +18,7 @@ pub use snapshot::{OutboundSnapshotSource, send as send_snapshot};
 
 use self::address::CurrentPeerAddress;
 use self::append::AppendStream;
-use self::client::PeerRequests;
+use self::client::ControlClient;
 use self::error::{RpcError, network_error};
 use crate::leader_lease::SentLeaderState;
 use crate::liveness::{LeaderLossCause, Liveness};
@@ -105,7 +105,7 @@ impl PeerClientFactory {
         let control = self.links.get_or_insert(target, new_link);
         self.read_links.get_or_insert(target, new_link);
         PeerClient {
-            requests: PeerRequests {
+            requests: ControlClient {
                 own: self.own,
                 target,
                 control,

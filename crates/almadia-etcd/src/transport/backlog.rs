@@ -3,7 +3,7 @@
 //! HTTP/2 buffers up to about 100 KiB per stream, which adds up with thousands of stalled clients. While the total
 //! exceeds its memory budget, a stream may produce a frame only after nearly all of its earlier frames are written.
 
-use almadia_store::{MemoryPlan, MemoryShare};
+use almadia_store::{MemoryConsumer, MemoryPlan};
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Backlog {
                 is_waiting: AtomicBool::new(false),
                 stream: AtomicWaker::new(),
             }),
-            total_bytes_max: plan.bytes(MemoryShare::WatchFrames),
+            total_bytes_max: plan.bytes(MemoryConsumer::WatchFrames),
         }
     }
 

@@ -7,7 +7,7 @@ use crate::error::ApiError;
 use crate::metrics::LimitMetrics;
 use crate::transport::activity::InFlightRequests;
 use crate::transport::wire::PREFIX_BYTES;
-use almadia_store::{MemoryPlan, MemoryShare, PagingBudget};
+use almadia_store::{MemoryConsumer, MemoryPlan, PagingBudget};
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
 use prost::Message;
@@ -307,7 +307,8 @@ impl PartialMessageGuard {
             .map_or(0, |connection| connection.hold(bytes));
         self.bytes += bytes;
         if held > self.bounds.unfinished_bytes_max
-            || held as u64 > MemoryPlan::of(self.bounds.paging.as_deref()).bytes(MemoryShare::PartialRequests)
+            || held as u64
+                > MemoryPlan::of(self.bounds.paging.as_deref()).bytes(MemoryConsumer::PartialRequests)
             || connection > self.bounds.message_bytes_max + PREFIX_BYTES
         {
             self.bounds.metrics.messages_refused.inc();

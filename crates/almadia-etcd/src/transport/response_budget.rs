@@ -10,7 +10,7 @@ use crate::metrics::LimitMetrics;
 use crate::slow::request_trace;
 use crate::transport::fair_pool::{FairPool, PoolPermit};
 use almadia_member::ClientId;
-use almadia_store::{MemoryPlan, MemoryShare, PagingBudget};
+use almadia_store::{MemoryConsumer, MemoryPlan, PagingBudget};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -141,9 +141,9 @@ impl ResponseBudget {
         let bytes = keys.saturating_mul(KEY_BYTES).saturating_add(loaded_bytes);
         let is_small = keys <= SINGLE_KEYS_MAX || keys <= SMALL_KEYS_MAX && bytes <= SMALL_BYTES_MAX;
         let share = if is_small {
-            MemoryShare::SmallResponses
+            MemoryConsumer::SmallResponses
         } else {
-            MemoryShare::LargeResponses
+            MemoryConsumer::LargeResponses
         };
         let (pool, bytes) = self.pool(&self.messages, is_small, self.plan().bytes(share), bytes);
         if pool.is_crowded_by(client, WAITING_MAX) {
@@ -156,7 +156,7 @@ impl ResponseBudget {
     /// Waits for a permit for a fully buffered response of `bytes` bytes, such as JSON. The amount is clamped to the
     /// pool's capacity.
     pub(crate) async fn acquire_for_text(&self, client: ClientId, bytes: u64) -> ResponsePermit {
-        let share_bytes = self.plan().bytes(MemoryShare::JsonResponses) / 2;
+        let share_bytes = self.plan().bytes(MemoryConsumer::JsonResponses) / 2;
         let (pool, bytes) = self.pool(&self.texts, bytes <= SMALL_TEXT_BYTES_MAX, share_bytes, bytes);
         self.take(pool, client, bytes).await
     }

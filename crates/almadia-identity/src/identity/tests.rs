@@ -162,7 +162,7 @@ fn save_is_atomic_across_power_loss() {
 
 /// A power loss during a wipe leaves either all data or an empty directory, never an identity without its log.
 #[test]
-fn retire_is_atomic_across_power_loss() {
+fn wipe_is_atomic_across_power_loss() {
     let disk = MemDisk::new();
     let before = open(&disk, 5).unwrap();
     let files = ["wal/1.wal", "wal/2.wal", "seg/1.seg", "MANIFEST-1"];

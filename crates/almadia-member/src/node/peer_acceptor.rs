@@ -42,7 +42,7 @@ impl PeerAcceptor {
         &self.bootstrap
     }
 
-    /// Dispatches a pipe that a peer has opened. Does not block.
+    /// Dispatches an incoming peer connection. Does not block.
     pub fn accept(&self, lane: Lane, from: MemberId, pipe: Pipe) {
         match &mut *self.state() {
             PeerAcceptorState::Stopped => {}

@@ -163,7 +163,7 @@ pub enum EventKind {
     Leader = 5,
     /// The member saw a higher term.
     Term = 6,
-    /// The member recognized the subject as its leader.
+    /// The member started following the leader in the event's `subject` field.
     Follows = 7,
     /// The member lost its leader.
     Leaderless = 8,

@@ -6,7 +6,7 @@
 use super::window::WindowCapacity;
 use crate::fair_queue::{ClientId, FairQueue};
 use almadia_command::Priority;
-use almadia_store::{MemoryPlan, MemoryShare, PagingBudget};
+use almadia_store::{MemoryConsumer, MemoryPlan, PagingBudget};
 use std::sync::Arc;
 
 /// Maximum number of queued commands, as in etcd. On overflow, the client with the largest backlog loses its newest.
@@ -173,7 +173,7 @@ impl<T> Backlog<T> {
 
     fn spill(&mut self) {
         // The caller keeps its request beside the encoded command.
-        let bytes_max = MemoryPlan::of(self.paging.as_deref()).bytes(MemoryShare::QueuedWrites) / 2;
+        let bytes_max = MemoryPlan::of(self.paging.as_deref()).bytes(MemoryConsumer::QueuedWrites) / 2;
         self.list_bytes = 0;
         for queued in self.list.drain(..) {
             let bytes = queued.bytes + COMMAND_OVERHEAD_BYTES;

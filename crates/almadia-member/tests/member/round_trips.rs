@@ -102,7 +102,7 @@ async fn requester_counts_towards_read_quorum_only_in_same_term() {
     assert_ne!(answer(&[0x10, 7, 0x20, term(&leader)]).await, REFUSED);
 }
 
-/// Encodes a read heartbeat from member 1 in the given term.
+/// Encodes a ReadIndex heartbeat from member 1 in the given term.
 fn question(term: u8) -> Vec<u8> {
     [
         b"\x08\x01\x22\x0e\x0a\x06\x08".as_slice(),

@@ -114,7 +114,7 @@ async fn stale_connections_are_closed_when_successor_responds() {
 }
 
 #[test]
-fn process_trailer_is_backward_compatible() {
+fn handshake_with_process_info_is_backward_compatible() {
     let hello = process_at("").hello(MemberId(1), "m1", Lane::Control as u8);
     let process = PeerProcess::new(5, &["123456789".to_owned()]);
     let forms = [

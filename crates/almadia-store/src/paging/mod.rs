@@ -10,7 +10,7 @@ mod plan;
 
 pub(crate) use borrowed::PinnedRecords;
 pub(crate) use pager::Pager;
-pub use plan::{MemoryPlan, MemoryShare};
+pub use plan::{MemoryConsumer, MemoryPlan};
 
 use crate::disk::SegmentSet;
 use crate::view::View;
@@ -144,7 +144,7 @@ impl PagingBudget {
     fn value_bytes(&self, index_bytes: u64) -> u64 {
         let budget = self.eager_bytes.map_or(self.budget_bytes(), |_| 0);
         MemoryPlan::new(budget)
-            .bytes(MemoryShare::Store)
+            .bytes(MemoryConsumer::Store)
             .saturating_sub(index_bytes + self.withheld_bytes.load(Ordering::Relaxed))
             .max(budget / 8)
     }

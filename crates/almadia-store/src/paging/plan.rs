@@ -11,7 +11,7 @@ const BUFFERS_BUDGET_BYTES_MIN: u64 = 256 * MIB;
 /// A consumer of the memory budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum MemoryShare {
+pub enum MemoryConsumer {
     /// The index, resident values and the read cache.
     Store,
     /// Partially received requests.
@@ -33,16 +33,16 @@ pub enum MemoryShare {
 }
 
 /// Each share with its name, its percentage of the budget, and the size beyond which more memory does not help.
-const SHARES: [(MemoryShare, &str, u64, u64); 9] = [
-    (MemoryShare::Store, "store", 60, u64::MAX),
-    (MemoryShare::PartialRequests, "partial_requests", 7, u64::MAX),
-    (MemoryShare::QueuedWrites, "queued_writes", 12, 512 * MIB),
-    (MemoryShare::LargeResponses, "large_responses", 7, u64::MAX),
-    (MemoryShare::SmallResponses, "small_responses", 3, u64::MAX),
-    (MemoryShare::JsonResponses, "json_responses", 4, u64::MAX),
-    (MemoryShare::WatchInboxes, "watch_inboxes", 2, 128 * MIB),
-    (MemoryShare::WatchSlices, "watch_slices", 3, 256 * MIB),
-    (MemoryShare::WatchFrames, "watch_frames", 2, 256 * MIB),
+const SHARES: [(MemoryConsumer, &str, u64, u64); 9] = [
+    (MemoryConsumer::Store, "store", 60, u64::MAX),
+    (MemoryConsumer::PartialRequests, "partial_requests", 7, u64::MAX),
+    (MemoryConsumer::QueuedWrites, "queued_writes", 12, 512 * MIB),
+    (MemoryConsumer::LargeResponses, "large_responses", 7, u64::MAX),
+    (MemoryConsumer::SmallResponses, "small_responses", 3, u64::MAX),
+    (MemoryConsumer::JsonResponses, "json_responses", 4, u64::MAX),
+    (MemoryConsumer::WatchInboxes, "watch_inboxes", 2, 128 * MIB),
+    (MemoryConsumer::WatchSlices, "watch_slices", 3, 256 * MIB),
+    (MemoryConsumer::WatchFrames, "watch_frames", 2, 256 * MIB),
 ];
 
 const _: () = {
@@ -79,10 +79,10 @@ impl MemoryPlan {
     }
 
     /// The limit of one share.
-    pub fn bytes(self, share: MemoryShare) -> u64 {
+    pub fn bytes(self, share: MemoryConsumer) -> u64 {
         let (_, _, percent, bytes_max) = SHARES[share as usize];
         let budget_bytes = match share {
-            MemoryShare::Store => self.budget_bytes,
+            MemoryConsumer::Store => self.budget_bytes,
             _ => self.budget_bytes.max(BUFFERS_BUDGET_BYTES_MIN),
         };
         (budget_bytes / 100 * percent).min(bytes_max)

@@ -29,7 +29,7 @@ pub use key_range::KeyRange;
 pub use retention::Retention;
 pub use watches::{Delivery, Watch, WatchNotification, WatchSlot, Watches};
 
-use crate::paging::MemoryShare;
+use crate::paging::MemoryConsumer;
 use crate::store::ViewHandle;
 use crate::view::View;
 use almadia_command::Revision;
@@ -201,7 +201,7 @@ impl WatchHub {
     }
 
     fn park(&self, event_batch: Arc<EventBatch>) -> ParkedBatchHandle {
-        let bytes_max = share_bytes(&self.view(), MemoryShare::WatchSlices);
+        let bytes_max = share_bytes(&self.view(), MemoryConsumer::WatchSlices);
         self.shared.parking.park(event_batch, bytes_max)
     }
 
@@ -214,7 +214,7 @@ impl WatchHub {
             let more = registry.turn(&view, &mut wake);
             self.note(&registry);
             // A stream loses its inbox if it takes nothing while this much is distributed, so all inboxes hold about twice that.
-            let stalled_bytes = share_bytes(&view, MemoryShare::WatchInboxes) / 2;
+            let stalled_bytes = share_bytes(&view, MemoryConsumer::WatchInboxes) / 2;
             (more, registry.has_distributed(stalled_bytes))
         };
         wake.into_iter().for_each(std::task::Waker::wake);
@@ -278,7 +278,7 @@ impl WatchHub {
 }
 
 /// Returns the limit of a memory share. It is small in unit tests, so that a few events reach it.
-fn share_bytes(view: &View, share: MemoryShare) -> u64 {
+fn share_bytes(view: &View, share: MemoryConsumer) -> u64 {
     if cfg!(test) {
         300
     } else {

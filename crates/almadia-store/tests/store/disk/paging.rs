@@ -467,7 +467,8 @@ fn idle_watchers_drop_and_reload_buffered_events() {
     };
     let mut cursors: Vec<_> = (0..100).map(idle).collect();
     // All their events would take 12 MiB.
-    let share = almadia_store::MemoryPlan::new(BUDGET_BYTES).bytes(almadia_store::MemoryShare::WatchSlices);
+    let share =
+        almadia_store::MemoryPlan::new(BUDGET_BYTES).bytes(almadia_store::MemoryConsumer::WatchSlices);
     assert!((share / 4 * 3..=share).contains(&paged.store.watches().parked_bytes()));
     let rest = |mut cursor: Box<EventCursor>| {
         let mut values = Vec::new();
