@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+from lib.binary import require_binary
 from lib.cluster import Cluster, MemberSpec
 from lib.member import ALMADIA
 from lib.outcome import make_timeouts_retryable, retryable
@@ -87,6 +88,8 @@ def running(size: int = 3, binary: str = ALMADIA, flags: Sequence[str] = ()) -> 
     os.sync()
     with Cluster([member_spec(binary, flags)] * size) as cluster:
         cluster.start()
+        if b"this build is not optimized" in cluster.members[0].log.read_bytes():
+            note(f"WARNING: {binary} is not optimized, which distorts the results; use `cargo build --release`")
         yield cluster
 
 
@@ -100,6 +103,7 @@ def main(description: str | None, benchmarks: Mapping[str, Benchmark]) -> None:
 def run(description: str | None, benchmarks: Mapping[str, Benchmark]) -> tuple[Options, list[Row]]:
     """Runs the benchmarks that the command line selects, and prints each row."""
     names, options = _parse(description, benchmarks)
+    require_binary(ALMADIA)
     make_timeouts_retryable()
     if options.separate_cores:
         cores = sorted(os.sched_getaffinity(0))
@@ -135,6 +139,8 @@ def _parse(description: str | None, benchmarks: Mapping[str, Benchmark]) -> tupl
     given = parser.parse_args()
     if unknown := [name for name in given.names if name not in benchmarks]:
         parser.error(f"there is no benchmark {unknown[0]!r}; --help lists them")
+    if given.rounds < 1:
+        parser.error("--rounds must be at least 1")
     if given.separate_cores and len(os.sched_getaffinity(0)) < 2:
         parser.error("--separate-cores needs at least two cores")
     etcd = os.environ.get("ALMADIA_ETCD_BIN")

@@ -76,7 +76,7 @@ def etcd() -> None:
     arguments = bench_arguments(etcd, "all")
     binary = f"{os.environ['ETCD_BIN']}/etcd" if os.environ.get("ETCD_BIN") else os.environ.get("ALMADIA_ETCD_BIN")
     if not binary:
-        fail("ETCD_BIN is not set: run scripts/fetch-etcd.sh DIR, then set ETCD_BIN=DIR/bin")
+        fail("no etcd to compare with: run scripts/fetch-etcd.sh DIR, then set ALMADIA_ETCD_BIN=DIR/bin/etcd")
     round_trip = os.environ.get("ROUND_TRIP_MS")
     if round_trip and not os.environ.get("IS_DELAYED"):
         if setting("OWN_DISK_GIB"):
