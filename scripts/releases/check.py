@@ -190,6 +190,9 @@ class Release:
     archive: str | None = None
 
 
+# The highest cluster version of the program under test.
+LATEST_VERSION = 5
+
 RELEASES = [
     Release("060cd3b", 47000, verify_060cd3b, ["snapshot", "restore", str(HERE / "060cd3b/backup.almadia")]),
     # It holds more values than this budget.
@@ -286,7 +289,7 @@ def version_is(program: str, members: Sequence[Member], version: int, reason: st
 
 def require_provenance(program: str, members: Sequence[Member], old_key: str) -> None:
     """A revision from before version 3 has no time and no author, and a later one has both."""
-    version_is(program, members, 4)
+    version_is(program, members, LATEST_VERSION)
     patiently(program, members, "put", "new", "value")
     old, new = (patiently(program, members, "history", key) for key in (old_key, "new"))
     if "unknown" not in old or "root" in old:
@@ -431,10 +434,11 @@ def check_rolling_upgrade(program: str, old: str, release: Release) -> None:
         try:
             require_writes()
             # The third member holds the version back until its second restart.
-            held_back = [(0, program, 4), (1, program, 4), (2, program, 3), (1, old, 3), (1, program, 4)]
-            for number, binary, version in [*held_back, (2, program, 4)]:
+            upgraded, held = (program, LATEST_VERSION), release.cluster_version
+            held_back = [(0, upgraded), (1, upgraded), (2, (program, held)), (1, (old, held)), (1, upgraded)]
+            for number, (binary, version) in [*held_back, (2, upgraded)]:
                 members[number].stop()
-                members[number].env = {"ALMADIA_MAX_CLUSTER_VERSION": str(max(version, release.cluster_version))}
+                members[number].env = {"ALMADIA_MAX_CLUSTER_VERSION": str(version)}
                 Cluster.set_binary(members[number], binary)
                 members[number].start(ROOT_PASSWORD)
                 for leader in members:
@@ -449,8 +453,8 @@ def check_rolling_upgrade(program: str, old: str, release: Release) -> None:
             if lost := acknowledged - intact:
                 fail(f"{member.name} has lost or altered {len(lost)} acknowledged writes")
         release.verify(program, members, False)
-        version_is(program, members, 4)
-        if release.cluster_version < 4:
+        version_is(program, members, LATEST_VERSION)
+        if release.cluster_version < LATEST_VERSION:
             require_newcomer_is_refused(program, old, members)
     print(f"releases: a rolling upgrade from {release.name} kept all {len(acknowledged)} acknowledged writes")
 

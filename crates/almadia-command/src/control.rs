@@ -15,8 +15,10 @@ impl ClusterVersion {
     pub const HISTORY: Self = Self(3);
     /// Lets small overwrites exceed a byte quota by a bounded amount.
     pub const QUOTA_ALLOWANCE: Self = Self(4);
+    /// Lowers the baseline of that allowance when the usage falls.
+    pub const FALLING_BASELINE: Self = Self(5);
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::QUOTA_ALLOWANCE;
+    pub const LATEST: Self = Self::FALLING_BASELINE;
 }
 
 impl Default for ClusterVersion {

@@ -14,8 +14,9 @@ pub use almadia_identity::NAME_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// The newest supported peer protocol version. All versions use the same messages. Version 2 adds support for log
-/// entries and snapshots of [`ClusterVersion::HISTORY`], and version 3 for [`ClusterVersion::QUOTA_ALLOWANCE`].
-pub const PROTOCOL_VERSION: u16 = 3;
+/// entries and snapshots of [`ClusterVersion::HISTORY`], version 3 for [`ClusterVersion::QUOTA_ALLOWANCE`], and
+/// version 4 for [`ClusterVersion::FALLING_BASELINE`].
+pub const PROTOCOL_VERSION: u16 = 4;
 
 /// The oldest supported peer protocol version.
 pub const PROTOCOL_VERSION_MIN: u16 = 1;
@@ -255,8 +256,10 @@ pub(crate) fn protocol_version_min(cluster_version: ClusterVersion, lane: u8) ->
         PROTOCOL_VERSION_MIN
     } else if cluster_version < ClusterVersion::QUOTA_ALLOWANCE {
         2
-    } else {
+    } else if cluster_version < ClusterVersion::FALLING_BASELINE {
         3
+    } else {
+        4
     }
 }
 

@@ -15,6 +15,30 @@ const GROWTH_BYTES_MAX: u64 = 4 * 1024;
 const QUOTA_FRACTION: u64 = 16;
 const BYTES_MIN: u64 = 64 * 1024;
 
+/// Lowers the baselines of the rules `at_risk` to their usage. Usage grows beyond a limit only through commands that are
+/// at risk, so doing this before each of them has the same effect as doing it after every deletion.
+pub(super) fn lower_baselines(state: &mut View, at_risk: &[usize]) {
+    if state.cluster_version() < ClusterVersion::FALLING_BASELINE {
+        return;
+    }
+    let table = &mut state.quotas;
+    for &at in at_risk {
+        let (quota, used_bytes) = (&table.rules[at].quota, table.used[at].bytes);
+        if table
+            .baselines
+            .get(&quota.prefix)
+            .is_none_or(|baseline| *baseline <= used_bytes)
+        {
+            continue;
+        }
+        if quota.bytes.is_some_and(|limit| used_bytes > limit) {
+            table.baselines.insert(quota.prefix.clone(), used_bytes);
+        } else {
+            table.baselines.remove(&quota.prefix);
+        }
+    }
+}
+
 /// Whether a command that changes the usage of rule `at` to `after` is within the allowance.
 pub(super) fn covers(before: &View, at: usize, after: QuotaUsage, kind: &Kind) -> bool {
     let table = &before.quotas;
@@ -30,7 +54,8 @@ pub(super) fn covers(before: &View, at: usize, after: QuotaUsage, kind: &Kind) -
     for_each_put(kind, &mut |put| {
         is_high_priority &= table.priority(&put.key) == Priority::High
     });
-    let full_bytes = rule.quota.bytes.unwrap_or(u64::MAX).max(rule.initial_bytes);
+    let baseline = table.baselines.get(&rule.quota.prefix).copied().unwrap_or(0);
+    let full_bytes = rule.quota.bytes.unwrap_or(u64::MAX).max(baseline);
     // Twice as much, so that other overwrites cannot use up the allowance of heartbeats.
     let allowance = (full_bytes / QUOTA_FRACTION).max(BYTES_MIN) << u32::from(is_high_priority);
     after.bytes <= full_bytes.saturating_add(allowance)

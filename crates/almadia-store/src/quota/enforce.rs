@@ -56,6 +56,7 @@ pub(crate) fn enforce(
     if at_risk.is_empty() {
         return execute(state);
     }
+    allowance::lower_baselines(state, &at_risk);
     let before = state.clone();
     let answer = execute(state)?;
     let exceeded = |at: &usize| {

@@ -16,7 +16,7 @@ use crate::view::View;
 use almadia_command::planted::Mutant;
 use almadia_command::{ClusterVersion, LogIndex, Priority, Quota};
 use bytes::Bytes;
-use imbl::Vector;
+use imbl::{OrdMap, Vector};
 use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ pub struct QuotaTable {
     rules: Arc<Vec<QuotaRule>>,
     /// The usage of each rule. Separate from the rules, so that a write copies little.
     used: Vector<QuotaUsage>,
+    /// The usage at which the allowance begins, for each prefix whose byte limit was set below its usage.
+    baselines: OrdMap<Bytes, u64>,
     is_configured: bool,
     /// Recent rejections of commands from this member's clients. Not part of the replicated state.
     rejections: Vector<(LogIndex, QuotaExceeded)>,
@@ -53,8 +55,6 @@ struct QuotaRule {
     quota: Quota,
     /// The position of the innermost rule that encloses this one.
     parent: Option<usize>,
-    /// The usage when the quota was set if it already exceeded the byte limit, else 0. The baseline for the allowance.
-    initial_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -172,17 +172,9 @@ pub(crate) fn set(state: &mut View, quota: &Quota) -> Result<(), Refusal> {
     let usage = state.index.usage(&quota.prefix);
     let is_exceeded = quota.bytes.is_some_and(|limit| usage.live_bytes > limit);
     let has_allowance = state.cluster_version() >= ClusterVersion::QUOTA_ALLOWANCE;
-    let initial_bytes = if is_exceeded && has_allowance {
-        usage.live_bytes
-    } else {
-        0
-    };
-    let table = &mut state.quotas;
-    match table.find(&quota.prefix) {
-        Ok(at) => {
-            let rule = &mut Arc::make_mut(&mut table.rules)[at];
-            (rule.quota, rule.initial_bytes) = (quota, initial_bytes);
-        }
+    let (table, prefix) = (&mut state.quotas, quota.prefix.clone());
+    match table.find(&prefix) {
+        Ok(at) => Arc::make_mut(&mut table.rules)[at].quota = quota,
         Err(_) if table.len() >= QuotaTable::QUOTAS_MAX => return Err(Refusal::NoSpace),
         Err(at) => {
             let used = QuotaUsage {
@@ -192,17 +184,13 @@ pub(crate) fn set(state: &mut View, quota: &Quota) -> Result<(), Refusal> {
             // Rebuilt, because insertions in the middle would leave the vector unbalanced and slower to index.
             let (before, after) = (table.used.iter().take(at), table.used.iter().skip(at));
             table.used = before.chain([&used]).chain(after).copied().collect();
-            table.edit(|rules| {
-                rules.insert(
-                    at,
-                    QuotaRule {
-                        quota,
-                        parent: None,
-                        initial_bytes,
-                    },
-                )
-            });
+            table.edit(|rules| rules.insert(at, QuotaRule { quota, parent: None }));
         }
+    }
+    if is_exceeded && has_allowance {
+        table.baselines.insert(prefix, usage.live_bytes);
+    } else {
+        table.baselines.remove(&prefix);
     }
     Ok(())
 }
@@ -214,6 +202,7 @@ pub(crate) fn delete(state: &mut View, prefix: &[u8]) -> Result<(), Refusal> {
     let (before, after) = (table.used.iter().take(at), table.used.iter().skip(at + 1));
     table.used = before.chain(after).copied().collect();
     table.edit(|rules| drop(rules.remove(at)));
+    table.baselines.remove(prefix);
     Ok(())
 }
 
@@ -237,9 +226,9 @@ struct WireQuotas {
     quotas: Vec<Quota>,
     #[prost(bool, tag = "2")]
     is_configured: bool,
-    /// The nonzero initial usages by quota index. Empty below cluster version 4.
+    /// The baselines by quota index. Empty below cluster version 4.
     #[prost(btree_map = "uint32, uint64", tag = "3")]
-    initial_bytes: BTreeMap<u32, u64>,
+    baselines: BTreeMap<u32, u64>,
 }
 
 impl MetadataTable for QuotaTable {
@@ -249,9 +238,9 @@ impl MetadataTable for QuotaTable {
         let wire = WireQuotas {
             quotas: self.rules.iter().map(|rule| rule.quota.clone()).collect(),
             is_configured: self.is_configured,
-            initial_bytes: (0..)
-                .zip(self.rules.iter().map(|rule| rule.initial_bytes))
-                .filter(|(_, bytes)| *bytes > 0)
+            baselines: (0..)
+                .zip(self.rules.iter())
+                .filter_map(|(at, rule)| Some((at, *self.baselines.get(&rule.quota.prefix)?)))
                 .collect(),
         };
         wire.encode_to_vec().into()
@@ -265,13 +254,16 @@ impl MetadataTable for QuotaTable {
         }
         let mut table = Self {
             used: wire.quotas.iter().map(|_| QuotaUsage::default()).collect(),
+            baselines: (0..)
+                .zip(&wire.quotas)
+                .filter_map(|(at, quota)| Some((quota.prefix.clone(), *wire.baselines.get(&at)?)))
+                .collect(),
             ..Self::default()
         };
-        let unlinked = (0..).zip(wire.quotas).map(|(at, quota)| QuotaRule {
-            quota,
-            parent: None,
-            initial_bytes: wire.initial_bytes.get(&at).copied().unwrap_or(0),
-        });
+        let unlinked = wire
+            .quotas
+            .into_iter()
+            .map(|quota| QuotaRule { quota, parent: None });
         table.edit(|rules| rules.extend(unlinked));
         table.is_configured = wire.is_configured;
         Ok(table)

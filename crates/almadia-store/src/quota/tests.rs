@@ -310,14 +310,22 @@ fn small_overwrites_exceed_a_full_quota_by_a_bounded_allowance() {
     }
 }
 
+/// Half of the data is deleted, which leaves the usage above or 10 KiB below the limit. Version 4 keeps its outcome.
+#[test]
+fn allowance_baseline_falls_with_usage() {
+    for (version, limit, expected_kib) in [(5, 10, 64), (5, 110_240, 74), (4, 10, 161), (4, 110_240, 161)] {
+        let state = &mut full_state(version, limit, Priority::High);
+        run(state, Kind::DeleteRange(delete_range("/a/h", ""))).unwrap();
+        assert_eq!(growth_kib(state, "/a/n"), expected_kib);
+        write(&mut restored(state), "/a/n", 99_996 + (expected_kib + 1) * 1024).unwrap_err();
+    }
+}
+
 #[test]
 fn allowance_requires_cluster_version_and_high_priority_prefix() {
     for (version, priority) in [(3, Priority::High), (4, Priority::Normal)] {
         assert_eq!(growth_kib(&mut full_state(version, 200_000, priority), "/a/h"), 0);
     }
     let wire = WireQuotas::decode(full_state(3, 10, Priority::High).quotas.encode()).unwrap();
-    assert!(
-        wire.initial_bytes.is_empty(),
-        "earlier releases compare this section"
-    );
+    assert!(wire.baselines.is_empty(), "earlier releases compare this section");
 }
