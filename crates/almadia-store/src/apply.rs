@@ -257,17 +257,7 @@ impl<'a> RevisionWriter<'a> {
 
     /// Creates a tombstone for `key` at the next sub-revision.
     fn tombstone(&self, key: &[u8]) -> Record {
-        let parts = RecordParts {
-            main: self.main,
-            sub: self.changes,
-            create_revision: Revision(0),
-            version: 0,
-            lease: LeaseId(0),
-            tombstone: true,
-            key,
-            value: &[],
-        };
-        Record::stamped(parts, self.provenance)
+        Record::tombstone(key, (self.main, self.changes), self.provenance)
     }
 
     /// Deletes the keys within `bounds`, and passes their last versions to `see`.

@@ -128,6 +128,21 @@ impl Record {
         })
     }
 
+    /// Creates the tombstone of `key`. The first record of a revision also keeps the stored `provenance`.
+    pub(crate) fn tombstone(key: &[u8], (main, sub): Position, provenance: &[u8]) -> Self {
+        let parts = RecordParts {
+            main,
+            sub,
+            create_revision: Revision(0),
+            version: 0,
+            lease: LeaseId(0),
+            tombstone: true,
+            key,
+            value: &[],
+        };
+        Self::stamped(parts, provenance)
+    }
+
     /// Creates a record from its encoding and its separately stored fields.
     ///
     /// # Errors

@@ -29,7 +29,12 @@ impl View {
             let is_behind = std::mem::replace(&mut is_last, record.mod_revision() <= compacted);
             // A compacted deletion no longer exists, like the versions it deleted.
             let is_gone = is_last && record.is_tombstone();
-            (!is_behind && !is_gone).then(|| self.load(record))
+            // The index does not keep the provenance of a tombstone.
+            let logged = record
+                .is_tombstone()
+                .then(|| self.recent_at(record.position()))
+                .flatten();
+            (!is_behind && !is_gone).then(|| self.load(logged.unwrap_or(record)))
         })
     }
 }

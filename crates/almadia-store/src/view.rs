@@ -312,6 +312,14 @@ impl View {
         self.revlog.iter_from(start)
     }
 
+    /// Returns the record at `position`, if the revision log has it.
+    pub(crate) fn recent_at(&self, position: Position) -> Option<Cow<'_, Record>> {
+        let record = self
+            .revlog
+            .get(self.revlog.partition_point(|record| record.position() < position))?;
+        (record.position() == position).then_some(Cow::Borrowed(record))
+    }
+
     /// Returns true if the revision log contains every record at or after `revision`.
     pub(crate) fn holds_from(&self, revision: Revision) -> bool {
         revision > self.released

@@ -19,8 +19,7 @@ pub(super) struct LeafBase {
     /// The newest record of each key. For an evicted record, the key's row stores the metadata.
     newest: SparseColumn<Record>,
     older: SparseColumn<Arc<KeyHistory>>,
-    /// Bit `i` is set if key `i` has exactly one older version, stored in its row instead of a history. Deleting an
-    /// evicted key then allocates only a tombstone, which matters when revoking a lease with a million keys.
+    /// Bit `i` is set if key `i` has exactly one older version, stored in its row instead of a history.
     inline: u64,
 }
 
@@ -86,17 +85,18 @@ impl LeafBase {
         (self.rows.bytes() + columns) * 9 / 8 + HISTORY_BYTES * self.older.items().count()
     }
 
-    /// Returns the kinds of sweepable data in the base. `has_tombstone` is true if any key is deleted.
-    pub(super) fn holds(&self, has_tombstone: bool) -> SweepFlags {
+    /// Returns the kinds of sweepable data in the base. Bit `i` of `deleted` is set if key `i` is deleted.
+    pub(super) fn holds(&self, deleted: u64) -> SweepFlags {
+        let has_deleted_record = |slot: usize| deleted & 1 << slot != 0 && self.newest.get(slot).is_some();
         let has_superseded = self.older.items().any(|history| history.has_records())
-            || has_tombstone && self.records().any(Record::is_tombstone);
-        SweepFlags::HISTORY.when(has_tombstone || !self.older.0.is_empty() || self.inline != 0)
+            || (0..self.rows.len()).any(has_deleted_record);
+        SweepFlags::HISTORY.when(deleted != 0 || !self.older.0.is_empty() || self.inline != 0)
             | SweepFlags::SUPERSEDED.when(has_superseded)
             | SweepFlags::VALUES.when(!self.newest.0.is_empty())
     }
 
     pub(super) fn supersede(&mut self, slot: usize, record: Record) {
-        let (inline, is_tombstone) = (self.inline_version(slot), record.is_tombstone());
+        let inline = self.inline_version(slot);
         let previous = self.newest.place(slot).replace(record);
         if previous.is_none() && inline.is_none() && self.older.get(slot).is_none() {
             self.inline |= 1 << slot;
@@ -108,7 +108,6 @@ impl LeafBase {
             history.push_evicted(inline);
         }
         match previous {
-            Some(previous) if is_tombstone => history.push_last(previous),
             Some(previous) => history.push(previous),
             None => history.push_evicted([self.rows.metadata(slot)]),
         }
@@ -187,16 +186,21 @@ impl LeafBase {
         self.older.fit();
     }
 
-    /// Evicts newest records. The histories must have been trimmed with the same `trim`.
-    pub(super) fn evict_newest(&mut self, trim: SweepOptions, freed: &mut SweepStats) {
-        let goes = |record: &Record| {
-            record.mod_revision() <= trim.evictable && (trim.evicts_values() || record.is_tombstone())
+    /// Evicts newest records, always those of the slots in `deleted`. The histories must have been trimmed with `trim`.
+    pub(super) fn evict_newest(&mut self, trim: SweepOptions, deleted: u64, freed: &mut SweepStats) {
+        let goes = |slot: usize, record: &Record| {
+            record.mod_revision() <= trim.evictable
+                && (trim.evicts_values() || deleted & 1 << slot != 0 || record.is_tombstone())
         };
-        if !self.records().any(goes) {
+        if !(0..self.rows.len()).any(|slot| self.newest.get(slot).is_some_and(|record| goes(slot, record))) {
             return;
         }
         self.rows.set_metadata(self.inline, |slot| {
-            let record = self.newest.0.get_mut(slot)?.take_if(|record| goes(record))?;
+            let record = self
+                .newest
+                .0
+                .get_mut(slot)?
+                .take_if(|record| goes(slot, record))?;
             freed.note_evicted(&record);
             Some(VersionMetadata::of(&record))
         });

@@ -20,11 +20,7 @@ impl Index {
             return;
         }
         let entries = span.first..span.first + span.inside.entries;
-        self.bytes += delete(&mut self.root, entries, &mut |previous| {
-            let (tombstone, change) = make(previous);
-            self.record_bytes += tombstone.memory_bytes();
-            (tombstone, change)
-        });
+        self.bytes += delete(&mut self.root, entries, &mut make);
         self.total = self.root.counts();
     }
 }

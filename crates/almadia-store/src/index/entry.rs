@@ -29,7 +29,8 @@ impl<'a> EntryRef<'a> {
     pub(crate) fn version_at(self, revision: Option<Revision>) -> Option<Version<'a>> {
         let seen = match revision {
             Some(revision) => self.leaf.before(self.slot, end_of(revision))?,
-            None => self.newest(),
+            None if self.leaf.is_live(self.slot) => self.newest(),
+            None => return None,
         };
         (!seen.is_tombstone()).then_some(seen)
     }

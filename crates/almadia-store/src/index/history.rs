@@ -55,14 +55,6 @@ impl KeyHistory {
         self.resident.push(record);
     }
 
-    /// Appends the last version of a deleted key without reserving capacity, since most such keys are not recreated.
-    pub(super) fn push_last(&mut self, record: Record) {
-        if let ResidentRecords::Few(records) = &mut self.resident {
-            records.reserve_exact(1);
-        }
-        self.push(record);
-    }
-
     /// Appends evicted versions, which must be newer than all evicted ones and older than all resident ones.
     pub(super) fn push_evicted(&mut self, versions: impl IntoIterator<Item = VersionMetadata>) {
         let (mut bytes, mut before) = (Vec::with_capacity(2 * CHUNK_BYTES), VersionMetadata::default());

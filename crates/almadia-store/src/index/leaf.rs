@@ -2,7 +2,8 @@
 //!
 //! The base holds every key and is shared between copies of a leaf, so copying a leaf copies neither the base nor its
 //! records. Up to `FRESH_MAX` newer versions are stored alongside it before the base is rebuilt. Any other change (a
-//! new key, a dropped version) rebuilds the base immediately.
+//! new key, a dropped version) rebuilds the base immediately. The tombstone that deletes a live key is in neither part
+//! until the key is written again.
 
 use super::base::LeafBase;
 use super::delete::MakeTombstone;
@@ -10,7 +11,8 @@ use super::node::Prefetch;
 use super::rows::PackedRows;
 use super::slots::InlineVec;
 use super::sweep::{SweepFlags, SweepOptions, SweepStats};
-use super::version::Version;
+use super::tombstones::LeafTombstones;
+use super::version::{Version, VersionMetadata};
 use super::{EntryRef, KeyCounts, UsageChange};
 use crate::record::{Position, Record};
 use crate::usage::Usage;
@@ -26,7 +28,7 @@ pub(super) const LEAF_MAX: usize = 32;
 const FRESH_MAX: usize = 8;
 
 /// Fixed memory overhead of a leaf and its base, including its share of the inner nodes.
-const LEAF_BYTES: usize = 330;
+const LEAF_BYTES: usize = 346;
 
 /// A word with the empty-slot marker in every byte.
 const NO_SLOTS: u64 = u64::MAX;
@@ -41,6 +43,8 @@ pub(super) struct Leaf {
     fresh: InlineVec<Record, FRESH_MAX>,
     /// The key of each fresh version: byte `i` is the slot of fresh version `i`.
     slots: u64,
+    /// Tombstones that are newer than all versions in `base` and `fresh`.
+    tombstones: LeafTombstones,
     /// See [`Leaf::bytes`].
     bytes: u32,
     holds: SweepFlags,
@@ -64,6 +68,7 @@ impl Leaf {
             live: 0,
             fresh: InlineVec::new(),
             slots: NO_SLOTS,
+            tombstones: LeafTombstones::default(),
             bytes: 0,
             holds: SweepFlags::default(),
             live_bytes: 0,
@@ -73,7 +78,7 @@ impl Leaf {
 
     /// Estimates memory usage, excluding records and older versions. Returns 0 for an empty leaf.
     pub(super) fn bytes(&self) -> i64 {
-        self.bytes.into()
+        i64::from(self.bytes) + self.tombstones.bytes() as i64
     }
 
     pub(super) fn holds(&self) -> SweepFlags {
@@ -97,7 +102,8 @@ impl Leaf {
         let prefix_len = self.rows().prefix().len();
         let summaries = self.base.summaries().enumerate();
         summaries.map(move |(slot, (suffix, in_base, older_bytes))| {
-            let mut versions = self.fresh_of(slot).map(Version::Resident).chain([in_base]);
+            let fresh = self.fresh_of(slot).map(Version::Resident);
+            let mut versions = self.tombstone(slot).into_iter().chain(fresh).chain([in_base]);
             let newest = versions.next().unwrap_or(in_base);
             let older_bytes = older_bytes + versions.map(|version| version.encoded_len()).sum::<u64>();
             (
@@ -140,9 +146,23 @@ impl Leaf {
 
     #[inline]
     pub(super) fn newest(&self, slot: usize) -> Version<'_> {
-        self.fresh_of(slot)
-            .next()
-            .map_or_else(|| self.base.newest(slot), Version::Resident)
+        (self.tombstone(slot))
+            .or_else(|| self.fresh_of(slot).next().map(Version::Resident))
+            .unwrap_or_else(|| self.base.newest(slot))
+    }
+
+    #[inline]
+    fn tombstone(&self, slot: usize) -> Option<Version<'_>> {
+        (self.tombstones.get(slot)).map(|position| self.tombstone_at(slot, position))
+    }
+
+    /// Returns the version that deletes the key at `position`.
+    pub(super) fn tombstone_at(&self, slot: usize, position: Position) -> Version<'static> {
+        Version::Evicted(VersionMetadata::of_tombstone(self.rows().key_len(slot), position))
+    }
+
+    pub(super) fn is_live(&self, slot: usize) -> bool {
+        self.live & 1 << slot != 0
     }
 
     pub(super) fn entry(&self, slot: usize) -> EntryRef<'_> {
@@ -151,6 +171,9 @@ impl Leaf {
 
     /// The key's newest version before `end`.
     pub(super) fn before(&self, slot: usize, end: Position) -> Option<Version<'_>> {
+        if let Some(position) = self.tombstones.get(slot).filter(|position| *position < end) {
+            return Some(self.tombstone_at(slot, position));
+        }
         let fresh = self.fresh_of(slot).find(|record| record.position() < end);
         fresh
             .map(Version::Resident)
@@ -189,11 +212,28 @@ impl Leaf {
         self.live = self.live & !(1 << slot) | (u64::from(live) << slot);
     }
 
-    /// Adds a version that supersedes the key's newest one.
-    pub(super) fn supersede(&mut self, slot: usize, record: Record, change: &UsageChange) {
+    /// Adds a version that supersedes the key's newest one. Returns the memory of the records that it has added.
+    pub(super) fn supersede(&mut self, slot: usize, record: &Record, change: &UsageChange) -> u64 {
+        let was_live = self.is_live(slot);
         self.account(change);
         self.set_live(slot, !record.is_tombstone());
         self.holds = SweepFlags::ALL;
+        if was_live && record.is_tombstone() {
+            self.tombstones.add(slot, record.position());
+            return 0;
+        }
+        let mut record_bytes = record.memory_bytes();
+        if let Some(position) = self.tombstones.get(slot) {
+            let tombstone = Record::tombstone(record.key(), position, &[]);
+            record_bytes += tombstone.memory_bytes();
+            self.tombstones.clear(1 << slot);
+            self.push_fresh(slot, tombstone);
+        }
+        self.push_fresh(slot, record.clone());
+        record_bytes
+    }
+
+    fn push_fresh(&mut self, slot: usize, record: Record) {
         if self.fresh.is_full() {
             self.renew();
             self.measure();
@@ -206,17 +246,12 @@ impl Leaf {
     /// Adds a tombstone for each live key in `slots`.
     pub(super) fn delete(&mut self, slots: std::ops::Range<usize>, make: &mut MakeTombstone<'_>) {
         self.touch();
-        self.renew();
         for slot in slots {
             let Some((tombstone, change)) = self.entry(slot).at(None).map(|previous| make(&previous)) else {
                 continue;
             };
-            self.account(&change);
-            self.set_live(slot, false);
-            self.holds = SweepFlags::ALL;
-            Arc::make_mut(&mut self.base).supersede(slot, tombstone);
+            self.supersede(slot, &tombstone, &change);
         }
-        self.measure();
     }
 
     /// Rebuilds the base, merging in the fresh versions.
@@ -246,12 +281,14 @@ impl Leaf {
         let low = self.live & below(slot);
         self.live = low | ((self.live & !below(slot)) << 1);
         self.set_live(slot, !record.is_tombstone());
+        self.tombstones.insert_gap(slot);
         self.renew().insert(slot, record);
         self.measure();
     }
 
     fn remove(&mut self, slot: usize) {
         self.renew().remove(slot);
+        self.tombstones.remove_gap(slot);
         self.live = self.live & below(slot) | ((self.live >> 1) & !below(slot));
     }
 
@@ -260,15 +297,26 @@ impl Leaf {
         self.touch();
         let freed_before = freed.bytes;
         self.renew().trim_histories(trim, freed);
+        let compacted = self.tombstones.slots_up_to(trim.compacted);
+        for (slot, position) in self
+            .tombstones
+            .iter()
+            .filter(|(slot, _)| compacted & 1 << slot != 0)
+        {
+            freed.note_dropped(self.tombstone_at(slot, position));
+        }
+        self.tombstones.clear(compacted);
         for slot in (0..self.len()).rev() {
-            if self.live & 1 << slot == 0 && self.newest(slot).revision() <= trim.compacted {
+            let is_in_use = (self.live | self.tombstones.slots()) & 1 << slot != 0;
+            if !is_in_use && self.newest(slot).revision() <= trim.compacted {
                 freed.note_dropped(self.newest(slot));
                 self.remove(slot);
             }
         }
         self.history_bytes -= freed.bytes - freed_before;
-        self.renew().evict_newest(trim, freed);
-        self.holds = self.base.holds(self.live != below(self.len()));
+        let deleted = self.tombstones.slots_up_to(trim.evictable);
+        self.renew().evict_newest(trim, deleted, freed);
+        self.holds = self.base.holds(!self.live & below(self.len()));
         self.measure();
     }
 
@@ -278,6 +326,7 @@ impl Leaf {
             holds: self.holds,
             base: Arc::new(right),
             live: self.live >> slot,
+            tombstones: self.tombstones.split_off(slot),
             ..Self::empty()
         };
         let moved: Usage = right.usage_by_key().map(|(_, usage)| usage).sum();
@@ -292,6 +341,7 @@ impl Leaf {
 
     pub(super) fn append(&mut self, mut right: Self) {
         self.live |= right.live << self.len();
+        self.tombstones.append(self.len(), &right.tombstones);
         self.holds = self.holds | right.holds;
         self.live_bytes += right.live_bytes;
         self.history_bytes += right.history_bytes;

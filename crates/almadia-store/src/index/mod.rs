@@ -20,6 +20,7 @@ mod slots;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod upsert;
 mod usage;
 mod version;
@@ -116,6 +117,11 @@ impl Index {
     /// Estimates memory usage, excluding records and older versions.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.cast_unsigned()
+    }
+
+    /// Counts the versions that [`Index::bytes`] covers: one for each key, and the tombstone of each deleted key.
+    pub(crate) fn versions_in_leaves(&self) -> u64 {
+        2 * self.total.entries - self.total.live
     }
 
     /// Estimates the memory used by resident records.

@@ -100,6 +100,10 @@ impl PackedRows {
         [self.prefix(), self.row(slot).suffix].concat()
     }
 
+    pub(super) fn key_len(&self, slot: usize) -> usize {
+        self.prefix().len() + self.row(slot).suffix.len()
+    }
+
     /// All keys, in order.
     pub(crate) fn keys(&self) -> impl Iterator<Item = Vec<u8>> {
         self.iter().map(|row| [self.prefix(), row.suffix].concat())

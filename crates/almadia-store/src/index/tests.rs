@@ -423,3 +423,23 @@ fn sweep_visits_only_leaves_with_history() {
     let ((dropped, _), pieces) = sweep(&mut index, compaction(5000), 0);
     assert_eq!((dropped, pieces), (3, 3));
 }
+
+/// A member that is low on memory advises deleting keys, so that must not need much more of it.
+#[test]
+fn deleting_hardly_enlarges_the_index() {
+    for (puts_per_key, is_evicted) in [(1, false), (1, true), (2, true)] {
+        let (mut index, mut main) = (Index::default(), 1);
+        let mut change_all = |index: &mut Index, tombstone| {
+            for number in 0..2000 {
+                let key = format!("{:08}", number * 7 % 2000).into_bytes();
+                main += 1;
+                index.upsert(&key, |_| record(&key, main, tombstone));
+            }
+            evict(index, main, is_evicted, u64::MAX);
+            index.bytes() + index.record_bytes()
+        };
+        let before = (0..puts_per_key).fold(0, |_, _| change_all(&mut index, false));
+        let after = change_all(&mut index, true);
+        assert!(after <= before + 5 * 2000, "{before} bytes became {after}");
+    }
+}

@@ -20,6 +20,8 @@ pub(crate) struct UpsertResult {
     holds: SweepFlags,
     /// The change in leaf memory.
     bytes: i64,
+    /// The memory of the added records.
+    record_bytes: u64,
 }
 
 /// The right half of a node that was full, and the key that separates it from the left one.
@@ -35,7 +37,7 @@ impl Index {
         let (done, split) = upsert(&mut self.root, key, make);
         self.total = self.total + entries_after(&done) - entries_before(&done);
         self.bytes += done.bytes;
-        self.record_bytes += done.record.memory_bytes();
+        self.record_bytes += done.record_bytes;
         if let Some((separator, right)) = split {
             let mut root = InnerNode::of(self.root.clone());
             root.push(&separator, right);
@@ -99,9 +101,9 @@ fn upsert_in_leaf(
     let record = make(previous.as_ref());
     assert_eq!(record.key(), key, "a version is added to its own key");
     let change = UsageChange::new(previous.as_ref(), &record);
-    let (before, mut right) = (leaf.bytes(), None);
+    let (before, mut right, mut record_bytes) = (leaf.bytes(), None, record.memory_bytes());
     match found {
-        Ok(slot) => leaf.supersede(slot, record.clone(), &change),
+        Ok(slot) => record_bytes = leaf.supersede(slot, &record, &change),
         Err(slot) if leaf.is_full() => right = Some(split_leaf(leaf, slot, record.clone(), &change)),
         Err(slot) => leaf.insert(slot, record.clone(), &change),
     }
@@ -111,6 +113,7 @@ fn upsert_in_leaf(
         change,
         holds: leaf.holds(),
         bytes: leaf.bytes() - before,
+        record_bytes,
     };
     let split = right.map(|right| {
         done.holds = done.holds | right.holds();

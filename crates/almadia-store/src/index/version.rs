@@ -80,6 +80,18 @@ impl VersionMetadata {
         }
     }
 
+    /// The metadata of a tombstone, which encodes only the key and the revision, each with a tag.
+    pub(super) fn of_tombstone(key_len: usize, (main, sub): Position) -> Self {
+        let numbers_len = encoded_len_varint(key_len as u64) + encoded_len_varint(main.0.cast_unsigned());
+        Self {
+            main: main.0,
+            sub,
+            encoded_len: (2 + numbers_len + key_len) as u32,
+            is_tombstone: true,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn position(&self) -> Position {
         (Revision(self.main), self.sub)
     }

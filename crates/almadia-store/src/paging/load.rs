@@ -99,10 +99,7 @@ impl View {
     pub fn records_at(&self, positions: impl IntoIterator<Item = Position>) -> impl Iterator<Item = Record> {
         let mut cursor = self.cursor();
         positions.into_iter().filter_map(move |position| {
-            let recent = self
-                .revlog
-                .get(self.revlog.partition_point(|record| record.position() < position));
-            let recent = recent.filter(|record| record.position() == position).cloned();
+            let recent = self.recent_at(position).map(Cow::into_owned);
             recent.or_else(|| cursor.as_mut()?.find(position))
         })
     }

@@ -164,7 +164,10 @@ impl View {
 
     /// Returns the store's approximate memory usage.
     pub fn memory(&self) -> Memory {
-        let superseded = self.sizes.revisions - self.index.total().entries;
+        let superseded = self
+            .sizes
+            .revisions
+            .saturating_sub(self.index.versions_in_leaves());
         Memory {
             index_bytes: self.index.bytes() + superseded * VERSION_BYTES,
             record_bytes: self.index.record_bytes(),
