@@ -70,7 +70,7 @@ impl PackedRows {
         self.len as usize
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes.len()
     }
 

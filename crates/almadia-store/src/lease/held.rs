@@ -17,10 +17,15 @@ use triomphe::{Arc, ThinArc};
 /// Maximum number of keys per chunk. Each change searches and copies one chunk.
 const CHUNK_KEYS_MAX: usize = if cfg!(test) { 3 } else { 64 };
 
+/// Approximate memory of a chunk and its map entry, without the keys.
+const CHUNK_BYTES: usize = 160;
+
 /// The attached keys of each non-empty lease.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct LeaseKeys {
     keys: OrdMap<LeaseId, AttachedKeys>,
+    /// The sum of `bytes` over all leases.
+    bytes: usize,
 }
 
 /// The keys of one lease, in order.
@@ -31,6 +36,8 @@ pub(super) struct AttachedKeys {
     /// The remaining chunks, keyed by lower bound. No chunk is empty.
     rest: OrdMap<HeldKey, Arc<KeyChunk>>,
     len: usize,
+    /// Memory used by the rows of all chunks, and by the entries of `rest`.
+    bytes: usize,
 }
 
 #[derive(Clone, Default)]
@@ -42,17 +49,26 @@ struct KeyChunk {
 
 impl LeaseKeys {
     pub(super) fn attach(&mut self, key: &[u8], lease: LeaseId) {
-        self.keys.entry(lease).or_default().insert(key);
+        let keys = self.keys.entry(lease).or_default();
+        self.bytes -= keys.bytes;
+        keys.insert(key);
+        self.bytes += keys.bytes;
     }
 
     pub(super) fn detach(&mut self, key: &[u8], lease: LeaseId) {
         let Some(keys) = self.keys.get_mut(&lease) else {
             return;
         };
+        self.bytes -= keys.bytes;
         keys.remove(key);
+        self.bytes += keys.bytes;
         if keys.len == 0 {
-            self.keys.remove(&lease);
+            self.take(lease);
         }
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        (self.bytes + self.keys.len() * CHUNK_BYTES) as u64
     }
 
     pub(super) fn keys(&self, lease: LeaseId) -> impl Iterator<Item = &HeldKey> {
@@ -84,7 +100,9 @@ impl LeaseKeys {
     }
 
     pub(super) fn take(&mut self, lease: LeaseId) -> AttachedKeys {
-        self.keys.remove(&lease).unwrap_or_default()
+        let keys = self.keys.remove(&lease).unwrap_or_default();
+        self.bytes -= keys.bytes;
+        keys
     }
 }
 
@@ -100,15 +118,19 @@ impl AttachedKeys {
     fn insert(&mut self, key: &[u8]) {
         let rows = self.rows_for(key);
         let Err(slot) = rows.find(key) else { return };
+        let bytes_before = rows.bytes();
         rows.insert(slot, key);
-        if rows.len() > CHUNK_KEYS_MAX {
-            // Ascending keys would leave every chunk half full.
-            let rows = rows.split_off(if slot == CHUNK_KEYS_MAX {
-                slot
-            } else {
-                CHUNK_KEYS_MAX / 2
-            });
+        // Ascending keys would leave every chunk half full.
+        let split_at = if slot == CHUNK_KEYS_MAX {
+            slot
+        } else {
+            CHUNK_KEYS_MAX / 2
+        };
+        let split = (rows.len() > CHUNK_KEYS_MAX).then(|| rows.split_off(split_at));
+        self.bytes = rows.bytes() + self.bytes - bytes_before;
+        if let Some(rows) = split {
             let (bound, lent) = (HeldKey::of(&rows.key(0)), OnceLock::new());
+            self.bytes += CHUNK_BYTES + bound.bytes().len() + rows.bytes();
             self.rest.insert(bound, Arc::new(KeyChunk { rows, lent }));
         }
         self.len += 1;
@@ -117,12 +139,20 @@ impl AttachedKeys {
     fn remove(&mut self, key: &[u8]) {
         let rows = self.rows_for(key);
         let Ok(slot) = rows.find(key) else { return };
+        let bytes_before = rows.bytes();
         rows.remove(slot);
+        let bytes = rows.bytes();
+        if bytes.checked_ilog2() < bytes_before.checked_ilog2() {
+            // A removal keeps the capacity, which a copy releases.
+            *rows = rows.clone();
+        }
         if rows.len() == 0
             && let Some(bound) = self.rest.get_prev(key).map(|(bound, _)| bound.clone())
         {
             self.rest.remove(&bound);
+            self.bytes -= CHUNK_BYTES + bound.bytes().len() + bytes;
         }
+        self.bytes -= bytes_before - bytes;
         self.len -= 1;
     }
 
@@ -137,6 +167,15 @@ impl AttachedKeys {
         &mut chunk.rows
     }
 }
+
+/// Ignores the memory usage, which depends on the order of changes.
+impl PartialEq for LeaseKeys {
+    fn eq(&self, other: &Self) -> bool {
+        self.keys == other.keys
+    }
+}
+
+impl Eq for LeaseKeys {}
 
 /// Compares the keys, regardless of how they are divided into chunks.
 impl PartialEq for AttachedKeys {
@@ -189,6 +228,11 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
+    fn recounted_bytes(keys: &AttachedKeys) -> usize {
+        let entries = keys.rest.keys().map(|bound| CHUNK_BYTES + bound.bytes().len());
+        keys.chunks().map(|chunk| chunk.rows.bytes()).chain(entries).sum()
+    }
+
     proptest! {
         /// The chunks match a plain set, and clones are unaffected by later changes.
         #[test]
@@ -208,6 +252,7 @@ mod tests {
                 }
                 for (held, plain) in [(&held, &plain), (&before.0, &before.1)] {
                     prop_assert_eq!(held.len(lease), plain.len());
+                    prop_assert_eq!(held.bytes, held.keys.values().map(recounted_bytes).sum::<usize>());
                     prop_assert!(held.copies(lease).eq(plain.iter().cloned()));
                     prop_assert!(held.keys(lease).map(HeldKey::bytes).eq(plain.iter().map(Vec::as_slice)));
                 }

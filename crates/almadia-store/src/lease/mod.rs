@@ -23,6 +23,9 @@ use prost::Message;
 /// etcd's maximum TTL in seconds (285 years).
 const TTL_MAX: i64 = 9_000_000_000;
 
+/// Approximate memory of a lease without keys. It includes the leader's timer, because any member may become the leader.
+const LEASE_BYTES: u64 = 300;
+
 /// The replicated state of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease {
@@ -100,6 +103,11 @@ impl LeaseTable {
     /// Returns the number of keys attached to a lease.
     pub fn keys_len(&self, lease: LeaseId) -> usize {
         self.held.len(lease)
+    }
+
+    /// Estimates the memory used by the leases and by the copies of their keys.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.len() as u64 * LEASE_BYTES + self.held.memory_bytes()
     }
 
     /// Returns a copy without attached keys, which can be held for long without retaining deleted keys.

@@ -224,3 +224,22 @@ fn reused_id_identifies_a_new_lease() {
         Ok(CommandResponse::LeaseRevoke)
     );
 }
+
+#[test]
+fn leases_and_their_keys_count_as_index_memory() {
+    let index_bytes = |run: &mut LeaseFixture| run.0.publish().memory().index_bytes;
+    let [plain, attached] = [0, 7].map(|lease| {
+        let puts = (1..=100).map(|byte| {
+            let key = vec![byte; 1000].into();
+            Kind::Put(Put {
+                key,
+                lease,
+                ..Put::default()
+            })
+            .into()
+        });
+        index_bytes(&mut LeaseFixture::of([grant(7, 60)].into_iter().chain(puts)))
+    });
+    assert!(attached >= plain + 100_000, "{attached} and {plain}");
+    assert!(index_bytes(&mut LeaseFixture::of((1..=100).map(|id| grant(id, 60)))) > 10_000);
+}

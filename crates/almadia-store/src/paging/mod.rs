@@ -50,7 +50,7 @@ pub struct PagingBudget {
 /// The approximate memory usage of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Memory used by keys and version metadata, which are never evicted.
+    /// Memory used by keys, version metadata and leases, which are never evicted.
     pub index_bytes: u64,
     /// Memory used by resident records.
     pub record_bytes: u64,
@@ -169,7 +169,7 @@ impl View {
             .revisions
             .saturating_sub(self.index.versions_in_leaves());
         Memory {
-            index_bytes: self.index.bytes() + superseded * VERSION_BYTES,
+            index_bytes: self.index.bytes() + superseded * VERSION_BYTES + self.leases.memory_bytes(),
             record_bytes: self.index.record_bytes(),
             cache_bytes: self.paged.as_ref().map_or(0, |paged| paged.pager.cache_bytes()),
         }

@@ -492,13 +492,13 @@ fn idle_watchers_drop_and_reload_buffered_events() {
 /// A revocation cannot be rejected or split, so each key must cost little more than its tombstone.
 #[test]
 fn revoking_a_large_lease_adds_no_history_to_the_index() {
-    revoke_large_lease(BUDGET_BYTES / 8, 30);
+    revoke_large_lease(BUDGET_BYTES / 8, 20);
 }
 
 /// If most values are in memory, they are evicted before the revocation.
 #[test]
 fn revoking_a_large_lease_evicts_its_values() {
-    let (before, after) = revoke_large_lease(BUDGET_BYTES, 50);
+    let (before, after) = revoke_large_lease(BUDGET_BYTES, 40);
     assert!(before.record_bytes > BUDGET_BYTES / 3, "{before:?}");
     assert!(after.record_bytes < before.record_bytes, "{before:?}, {after:?}");
 }
@@ -525,7 +525,7 @@ fn revoke_large_lease(budget_bytes: u64, key_bytes_max: u64) -> (Memory, Memory)
     let index = LogIndex(before.applied().0.0 + 1);
     assert!(paged.store.apply_unheard(index, TERM, &revoke.into()));
     let after = paged.store.publish().memory();
-    let added_bytes = after.index_bytes - before.memory().index_bytes;
+    let added_bytes = after.index_bytes.saturating_sub(before.memory().index_bytes);
     assert!(added_bytes < KEYS * key_bytes_max, "{added_bytes}");
     paged.apply(&put("/", b"evicts the tombstones"));
     let at = |view: &View, revision| view.range(&Range { revision, ..all() }).unwrap().records;
