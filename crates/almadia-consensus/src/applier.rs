@@ -119,12 +119,13 @@ pub(crate) struct Applier {
 
 impl Applier {
     pub(crate) fn new(
-        store: Store,
+        mut store: Store,
         own: MemberId,
         sink: Arc<dyn ApplySink>,
         metrics: Arc<RaftMetrics>,
         liveness: Arc<Liveness>,
     ) -> Self {
+        store.enable_range_tombstones();
         Self {
             liveness,
             pace: None,

@@ -6,7 +6,7 @@ use crate::auth;
 use crate::bounds::KeyBounds;
 use crate::hash::{CapturedTables, CompactionHashState};
 use crate::import;
-use crate::index::UsageChange;
+use crate::index::{KeySet, RangeTombstone};
 use crate::journal::EventContent;
 use crate::lease;
 use crate::outcome::{CommandResponse, RangeResult, Refusal};
@@ -70,7 +70,7 @@ fn execute(
 ) -> Result<CommandResponse, Refusal> {
     match kind {
         Kind::Put(put) => quota::enforce(state, kind, heard, |state| apply_put(state, put, provenance)),
-        Kind::DeleteRange(delete) => apply_delete(state, delete, provenance),
+        Kind::DeleteRange(delete) => apply_delete(state, delete, provenance, heard),
         Kind::Txn(txn) => quota::enforce(state, kind, heard, |state| {
             apply_txn(state, txn, provenance, heard)
         }),
@@ -134,9 +134,11 @@ fn apply_delete(
     state: &mut View,
     delete: &DeleteRange,
     provenance: &[u8],
+    heard: ResponseMode,
 ) -> Result<CommandResponse, Refusal> {
     txn::check_key(&delete.key)?;
     let mut writer = RevisionWriter::new(state, provenance);
+    writer.heard = heard;
     let answer = writer.delete(delete)?;
     writer.finish();
     Ok(answer)
@@ -197,8 +199,11 @@ fn seal(state: &View, compacted_before: Revision) -> CompactionHashState {
         revision: state.revision,
         compacted_before,
         history: state.hash,
+        pending: (state.index.pending().iter())
+            .map(|pending| pending.tombstone.clone())
+            .collect(),
         tables: CapturedTables {
-            leases: state.leases.clone(),
+            leases: state.leases.without_keys(),
             auth: state.auth.clone(),
             alarms: state.alarms.clone(),
             membership: state.membership.clone(),
@@ -215,6 +220,8 @@ struct RevisionWriter<'a> {
     main: Revision,
     /// Number of changes so far, which is also the next sub-revision.
     changes: u32,
+    /// Memory of the records so far.
+    bytes: u64,
     provenance: &'a [u8],
     heard: ResponseMode,
 }
@@ -226,6 +233,7 @@ impl<'a> RevisionWriter<'a> {
             state,
             main,
             changes: 0,
+            bytes: 0,
             provenance,
             heard: ResponseMode::Yes,
         }
@@ -247,46 +255,49 @@ impl<'a> RevisionWriter<'a> {
 
     /// Counts a change, and adds it to the hash and the revision log.
     fn log(&mut self, record: Record) {
-        self.changes = self
-            .changes
-            .checked_add(1)
-            .expect("one command changes fewer than 2^32 keys");
+        self.count(1);
+        self.bytes += record.memory_bytes();
         self.state.hash.add(&record);
         self.state.log(record);
     }
 
-    /// Creates a tombstone for `key` at the next sub-revision.
-    fn tombstone(&self, key: &[u8]) -> Record {
-        Record::tombstone(key, (self.main, self.changes), self.provenance)
+    fn count(&mut self, changes: u64) {
+        self.changes = u32::try_from(u64::from(self.changes) + changes)
+            .expect("one command changes fewer than 2^32 keys");
     }
 
-    /// Deletes the keys within `bounds`, and passes their last versions to `see`.
-    fn delete_range(&mut self, bounds: KeyBounds<'_>, mut see: impl FnMut(&Record)) {
-        // Taken out, so that the rest of the state can change during the walk.
-        let mut index = std::mem::take(&mut self.state.index);
-        index.delete_span(index.span(bounds), |previous| {
-            see(previous);
-            let tombstone = self.tombstone(previous.key());
-            let change = UsageChange::new(Some(previous), &tombstone);
-            self.state.account(&tombstone, Some(previous), &change);
-            self.log(tombstone.clone());
-            (tombstone, change)
-        });
-        self.state.index = index;
+    fn delete_range(&mut self, bounds: KeyBounds<'_>) {
+        if self.state.index.span(bounds).inside.live > 0 {
+            self.state.expand_within(bounds);
+            let index = &self.state.index;
+            self.delete_keys(Box::new(index.live_keys(index.span(bounds))));
+        }
     }
 
-    /// Adds a tombstone for a key that exists.
-    fn bury(&mut self, key: &[u8]) {
-        let record = self.tombstone(key);
+    /// Deletes these keys, which must all exist.
+    fn delete_keys(&mut self, keys: Box<dyn KeySet>) {
+        if !self
+            .state
+            .needs_range_tombstone(&*keys, self.changes.into(), self.bytes)
+        {
+            return keys.keys_from(0).for_each(|key| self.delete_key(&key));
+        }
+        let tombstone = RangeTombstone::new(keys, (self.main, self.changes), self.provenance);
+        self.count(tombstone.len());
+        self.state.add_range_tombstone(tombstone);
+    }
+
+    fn delete_key(&mut self, key: &[u8]) {
+        let record = Record::tombstone(key, (self.main, self.changes), self.provenance);
         let previous = self.add(key, |_| record);
         assert!(previous.is_some(), "only a key that exists is deleted");
     }
 }
 
 /// Deletes these keys, which must all exist, in one revision.
-pub(crate) fn delete_keys(state: &mut View, keys: impl Iterator<Item = Vec<u8>>, provenance: &[u8]) {
+pub(crate) fn delete_keys(state: &mut View, keys: Box<dyn KeySet>, provenance: &[u8]) {
     let mut writer = RevisionWriter::new(state, provenance);
-    keys.for_each(|key| writer.bury(&key));
+    writer.delete_keys(keys);
     writer.finish();
 }
 
@@ -325,14 +336,16 @@ impl TxnExecutor for RevisionWriter<'_> {
 
     fn delete(&mut self, delete: &DeleteRange) -> Result<CommandResponse, Refusal> {
         let (mut prev, changes_before) = (Vec::new(), self.changes);
-        let mut keep = |record: &Record| prev.extend(delete.prev_kv.then(|| record.clone()));
-        if !delete.range_end.is_empty() {
-            self.delete_range(KeyBounds::new(&delete.key, &delete.range_end), keep);
-        } else if let Some(record) = self.state.newest(&delete.key) {
-            keep(&record);
-            self.bury(&delete.key);
+        let bounds = KeyBounds::new(&delete.key, &delete.range_end);
+        if delete.prev_kv && self.heard == ResponseMode::Yes {
+            prev.extend(self.state.index.seen(bounds, None).map(Cow::into_owned));
+            prev.shrink_to_fit();
         }
-        prev.shrink_to_fit();
+        if !delete.range_end.is_empty() {
+            self.delete_range(bounds);
+        } else if self.state.newest(&delete.key).is_some() {
+            self.delete_key(&delete.key);
+        }
         let deleted = i64::from(self.changes - changes_before);
         Ok(CommandResponse::DeleteRange { deleted, prev })
     }

@@ -4,6 +4,7 @@
 //! progress of the slices. A record is removed from the revision log first, then swept from the index.
 
 use crate::index::{SweepFlags, SweepOptions};
+use crate::record::end_of;
 use crate::view::View;
 use almadia_command::Revision;
 use almadia_command::planted::{Bug, planted};
@@ -20,6 +21,9 @@ const EFFORT_PER_REVISION: u64 = 12;
 /// History sweep effort per write. A later sweep drops more versions per leaf, so this lower effort still keeps up, and
 /// spreads the sweep that follows a checkpoint over more writes.
 const HISTORY_EFFORT_PER_WRITE: u64 = 3;
+
+/// Sweep effort that corresponds to expanding one key of a range tombstone.
+const EXPANSION_EFFORT: u64 = 3;
 
 /// Maximum number of recent records that an eviction leaves in the revision log for slightly lagging watchers and
 /// lists. They are also limited to a quarter of the log's capacity.
@@ -47,6 +51,16 @@ pub(crate) struct SweptRevisions {
     pub(crate) compacted: Revision,
     pub(crate) superseded: Revision,
     pub(crate) values: Revision,
+    pub(crate) skipped: SkippedLeaves,
+}
+
+/// The state of the additional sweep for the leaves that were skipped while a range tombstone shared them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum SkippedLeaves {
+    #[default]
+    Swept,
+    Due,
+    Sweeping,
 }
 
 #[derive(Debug)]
@@ -75,7 +89,12 @@ impl CompactionState {
             assert_evicted_on_disk(state, paged.segments.revision);
         }
         let effort = |each: u64| each.saturating_mul(revisions_max as u64);
-        let visits = SweepFlags::HISTORY.when(state.compaction_pending())
+        state.expand_some(effort(history_effort) / EXPANSION_EFFORT);
+        if self.history.is_none() && state.swept.skipped == SkippedLeaves::Due {
+            state.swept.skipped = SkippedLeaves::Sweeping;
+        }
+        let visits = SweepFlags::HISTORY.when(state.swept.compacted < sweepable(state))
+            | SweepFlags::HISTORY.when(state.swept.skipped == SkippedLeaves::Sweeping)
             | SweepFlags::SUPERSEDED.when(has_superseded(state));
         if self.history.is_some() || visits != SweepFlags::default() {
             self.sweep_history(state, visits, effort(history_effort));
@@ -87,6 +106,9 @@ impl CompactionState {
     pub(crate) fn sweep_history(&mut self, state: &mut View, visits: SweepFlags, effort: u64) {
         if let Some(began) = advance(&mut self.history, state, visits, state.released, effort) {
             (state.swept.compacted, state.swept.superseded) = (began.compacted, began.evictable);
+            if state.swept.skipped == SkippedLeaves::Sweeping {
+                state.swept.skipped = SkippedLeaves::Swept;
+            }
         }
     }
 
@@ -96,7 +118,18 @@ impl CompactionState {
         if self.all_values.is_none() && !state.has_many_values() {
             return false;
         }
-        evict_regardless_of_budget(&mut self.all_values, state, effort).is_none()
+        if let Some(paged) = &mut state.paged {
+            paged.evicts_values = true;
+            paged.pager.clear_cache();
+        }
+        advance(
+            &mut self.all_values,
+            state,
+            SweepFlags::VALUES,
+            state.released,
+            effort,
+        )
+        .is_none()
     }
 
     /// Evicts some values up to revision `horizon` if the store is over budget. Returns false if there is no work.
@@ -127,29 +160,17 @@ pub(crate) fn assert_evicted_on_disk(state: &View, checkpointed: Revision) {
     );
 }
 
-/// Evicts every value that is on disk, in one sweep.
-pub(crate) fn evict_all_values_at_once(state: &mut View) {
-    evict_regardless_of_budget(&mut None, state, u64::MAX);
-}
-
-fn evict_regardless_of_budget(
-    sweep: &mut Option<SweepProgress>,
-    state: &mut View,
-    effort: u64,
-) -> Option<SweepOptions> {
-    if let Some(paged) = &mut state.paged {
-        paged.evicts_values = true;
-        paged.pager.clear_cache();
-    }
-    advance(sweep, state, SweepFlags::VALUES, state.released, effort)
-}
-
 /// The newest revision whose values may be evicted now. A key that was written recently is likely to be written again,
 /// and its watchers then need the previous value. If a sweep frees too little, the next one spares fewer revisions.
 fn value_horizon(state: &View) -> Revision {
     let spared_max = (state.spare_value_bytes() / BYTES_PER_SPARED_REVISION).cast_signed();
     let spared = (state.released.0 - state.swept.values.0) / SPARED_FRACTION;
     Revision(state.released.0 - spared.clamp(0, spared_max))
+}
+
+/// The compacted revision as far as the leaves have its tombstones.
+fn sweepable(state: &View) -> Revision {
+    state.compacted.min(state.expanded_revision())
 }
 
 /// Advances a sweep by one step. Returns its initial parameters once it completes.
@@ -163,13 +184,20 @@ fn advance(
     let evictable = state.paged.as_ref().map_or(Revision(0), |_| horizon);
     let now = SweepOptions {
         visits,
-        compacted: state.compacted,
+        compacted: sweepable(state),
         evictable,
     };
     let SweepProgress { began, from } = sweep.take().unwrap_or(SweepProgress {
         began: now,
         from: Vec::new(),
     });
+    // The leaves of a compacted deletion are removed, so sweeping them leaves no copy.
+    let logged = state
+        .range_tombstones
+        .range(end_of(now.compacted)..)
+        .map(|(_, tombstone)| tombstone);
+    let pending = state.index.pending().iter().map(|pending| &pending.tombstone);
+    let sharing: Vec<_> = logged.chain(pending).cloned().collect();
     let (freed, next) = state.index.sweep(
         &from,
         SweepOptions {
@@ -177,6 +205,7 @@ fn advance(
             evictable: evictable.max(began.evictable),
             ..now
         },
+        &sharing,
         effort,
     );
     state.sizes.revisions -= freed.versions;
@@ -194,6 +223,13 @@ pub(crate) fn adopt_segments(state: &mut View) {
         return;
     };
     paged.segments = paged.pager.newest.load_full();
+    // A range tombstone keeps the deleted values in memory, so it leaves the log as soon as it can.
+    if let Some(((revision, _), _)) = state
+        .range_tombstones
+        .get_prev(&(paged.segments.revision, u32::MAX))
+    {
+        paged.evict_to = paged.evict_to.max(*revision);
+    }
     let recent_bytes = paged.pager.paging.recent_bytes();
     if state.revlog_bytes >= recent_bytes {
         let positions = (state.revlog.start()..state.revlog.end()).rev();
@@ -221,16 +257,23 @@ pub(crate) fn release_some(state: &mut View) {
 /// Returns true if compaction or eviction work is pending.
 pub(crate) fn has_leftovers(state: &View) -> bool {
     state.compaction_pending()
+        || state.deletion_pending()
+        || state.swept.skipped != SkippedLeaves::Swept
         || can_release(state)
         || has_new_segments(state)
         || has_superseded(state)
         || has_surplus(state)
 }
 
-/// Whether the revision log is too long, and only a checkpoint can shorten it.
+/// Whether the revision log is too long or has a range tombstone, and only a checkpoint can shorten it.
 pub(crate) fn needs_checkpoint(state: &View) -> bool {
     state.paged.as_ref().is_some_and(|paged| {
-        state.revlog_bytes >= paged.pager.paging.revlog_bytes_max(state.sizes.live_bytes)
+        let has_range_tombstone = state
+            .range_tombstones
+            .get_next(&end_of(paged.segments.revision))
+            .is_some();
+        (has_range_tombstone
+            || state.revlog_bytes >= paged.pager.paging.revlog_bytes_max(state.sizes.live_bytes))
             && state.revision > paged.segments.revision
             && !has_new_segments(state)
             && !can_release(state)
@@ -278,10 +321,9 @@ fn can_release(state: &View) -> bool {
 
 fn release(state: &mut View, records_max: usize) {
     for _ in 0..records_max {
-        let Some(record) = can_release(state).then(|| state.revlog.pop_front()).flatten() else {
+        if !can_release(state) {
             return;
-        };
-        state.released = record.mod_revision();
-        state.revlog_bytes -= record.memory_bytes();
+        }
+        state.release_oldest();
     }
 }

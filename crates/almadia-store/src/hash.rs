@@ -3,10 +3,12 @@
 //! The hash is additive, so subtracting later changes yields the hash at an earlier revision. It is unaffected by
 //! compaction, which members run at different times. It detects divergence, but not malicious changes.
 
+use crate::index::RangeTombstone;
 use crate::record::Record;
 use crate::table::{MetadataTable, TableError};
 use almadia_command::{LogIndex, Revision};
 use bytes::Bytes;
+use std::sync::Arc;
 
 /// The value that etcd's HashKV returns for an empty store.
 const OF_NOTHING: u32 = 1_084_519_789;
@@ -31,6 +33,10 @@ impl HistoryHash {
 
     pub(crate) fn add(&mut self, record: &Record) {
         self.0 = self.0.wrapping_add(hash_of(record));
+    }
+
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self(self.0.wrapping_add(other.0))
     }
 
     pub(crate) fn take_away(&mut self, record: &Record) {
@@ -81,6 +87,8 @@ pub struct CompactionHashState {
     /// The previous compacted revision, or 0 if there is none.
     pub compacted_before: Revision,
     pub(crate) history: HistoryHash,
+    /// The deletions that `history` does not include yet.
+    pub(crate) pending: Vec<Arc<RangeTombstone>>,
     pub(crate) tables: CapturedTables,
 }
 
@@ -97,6 +105,16 @@ pub(crate) struct CapturedTables {
 }
 
 impl CompactionHashState {
+    /// Replaces a pending tombstone with its hash, so that its keys can be freed.
+    pub(crate) fn note_expanded(&mut self, tombstone: &Arc<RangeTombstone>) {
+        for pending in self
+            .pending
+            .extract_if(.., |pending| Arc::ptr_eq(pending, tombstone))
+        {
+            self.history = self.history.plus(pending.hash());
+        }
+    }
+
     /// Hashes the whole state. This encodes the metadata tables and takes time proportional to their size, so do not
     /// call it on the apply thread.
     pub fn hash(&self) -> u64 {
@@ -114,7 +132,8 @@ impl CompactionHashState {
             tables.quotas.encode(),
         ];
         let parts = parts.iter().chain(newer.iter().filter(|part| !part.is_empty()));
-        let start = scatter(self.history.0 ^ self.revision.0.cast_unsigned());
+        let history = (self.pending.iter()).fold(self.history, |sum, pending| sum.plus(pending.hash()));
+        let start = scatter(history.0 ^ self.revision.0.cast_unsigned());
         parts.fold(start, |hash, part| {
             scatter(hash ^ u64::from(crc32c::crc32c(part)) << 32 ^ part.len() as u64)
         })

@@ -104,7 +104,9 @@ pub(crate) fn evicted_bytes(view: &View, range: &Range, bytes_max: u64) -> Resul
             .map_or(0, |seen| seen.encoded_len()));
     }
     let (span, limit) = (
-        view.index.span(KeyBounds::new(&range.key, &range.range_end)),
+        view.index
+            .span(KeyBounds::new(&range.key, &range.range_end))
+            .visible(at),
         limit_of(range),
     );
     let (entries, considered): (&mut dyn Iterator<Item = EntryRef<'_>>, _) = match order(range) {
@@ -171,7 +173,7 @@ fn select<'a>(
     span: IndexSpan,
     at: ReadRevision,
 ) -> Result<(Vec<Record>, bool), Refusal> {
-    let limit = limit_of(range);
+    let (span, limit) = (span.visible(at), limit_of(range));
     let see = |entry: EntryRef<'a>| entry.at(at).filter(|record| passes(range, record));
     let answered = |record| answered(range, record);
     match order(range) {
@@ -295,10 +297,7 @@ fn filters(range: &Range) -> bool {
 fn count(view: &View, bounds: KeyBounds<'_>, span: IndexSpan, at: ReadRevision) -> u64 {
     let now = span.inside;
     let Some(revision) = at else { return now.live };
-    let recent = view.revlog.end()
-        - view
-            .revlog
-            .partition_point(|record| record.mod_revision() <= revision);
+    let recent = view.recent_count(revision);
     let evicted = u64::try_from(view.released.0 - revision.0).unwrap_or(0);
     if evicted
         .saturating_mul(KEYS_PER_EVICTED_CHANGE)

@@ -5,6 +5,7 @@
 use crate::apply::{self, ResponseMode};
 use crate::cluster;
 use crate::compaction::{self, CompactionState};
+use crate::deletion::ITEMIZED_KEYS_MAX;
 use crate::journal::{EventContent, MembershipEvent};
 use crate::outcome::{Outcome, Refusal};
 use crate::paging::Pager;
@@ -13,7 +14,7 @@ use crate::restore::{self, RestoreError, RestoredState};
 use crate::view::View;
 use crate::watch::{WatchHub, WatchPublisher};
 use almadia_command::{
-    AlarmKind, ClusterVersion, Command, Control, Entry, Kind, LeaseId, LogIndex, MemberId, Revision, Term,
+    AlarmKind, ClusterVersion, Command, Control, Entry, Kind, LogIndex, MemberId, Revision, Term,
 };
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -21,12 +22,6 @@ use std::sync::Arc;
 
 /// Approximate number of records evicted per call to [`Store::vacate_slice`].
 const VACATE_EFFORT: u64 = 4096;
-
-/// Approximate memory that revoking a lease allocates for each of its keys, until the next checkpoint.
-const REVOKED_KEY_BYTES: u64 = 100;
-
-/// A lease is large if it has at least this many keys, and revoking it takes more than a quarter of the memory budget.
-const LARGE_LEASE_KEYS_MIN: u64 = 1024;
 
 /// The store: applies commands in log order and publishes views. There is one writer.
 #[derive(Debug)]
@@ -101,10 +96,20 @@ impl Store {
         }
     }
 
+    /// Applies large deletions in one step, and leaves the work for each key to [`Store::compact_slice`]; see
+    /// [`View::deletion_pending`]. With an [eager](crate::PagingBudget::eager) budget, two keys are a large deletion.
+    pub fn enable_range_tombstones(&mut self) {
+        let is_eager = cfg!(test) || self.state.paging().is_some_and(|paging| paging.is_eager());
+        self.state.itemized_keys_max = Some(if is_eager { 1 } else { ITEMIZED_KEYS_MAX });
+    }
+
     /// Replaces the state with that of a snapshot received by a follower. Existing [`ViewHandle`] and watches continue with
     /// the new state, which the next [`ViewHandle::load`] returns.
     pub fn replace(&mut self, other: Self) -> Arc<View> {
-        self.state = other.state;
+        self.state = View {
+            itemized_keys_max: self.state.itemized_keys_max,
+            ..other.state
+        };
         self.compaction = CompactionState::default();
         self.state.watched = self.publisher.held();
         self.publish()
@@ -141,7 +146,6 @@ impl Store {
 
     /// A fallible [`Store::apply`] (or [`Store::apply_unheard`], unless `is_awaited`) for a store with a
     /// [`PagingBudget`](crate::PagingBudget). Pass the response to [`View::load_answer`] before using its records.
-    /// Publishes earlier entries before revoking a very large lease.
     ///
     /// # Errors
     /// [`UnreadableValueError`]: nothing has changed, and the call may be repeated after a repair.
@@ -210,14 +214,6 @@ impl Store {
         } else {
             ResponseMode::No
         };
-        if let Some(Kind::LeaseRevoke(revoke)) = &command.kind
-            && self.is_large_lease(LeaseId(revoke.id))
-        {
-            // A revocation cannot be rejected or split, so the values make room for its tombstones. An evicted key also needs no history
-            // when it is deleted. The values are freed only when the published view is replaced.
-            compaction::evict_all_values_at_once(&mut self.state);
-            self.publish();
-        }
         if matches!(command.kind, Some(Kind::Compact(_))) {
             self.publisher.before_compaction(&self.state);
         }
@@ -264,15 +260,6 @@ impl Store {
         };
         let cause = provenance::cause_of(entry.command, !entry.author.is_empty());
         provenance::encode(time_ms, entry.author, cause, &mut self.provenance);
-    }
-
-    fn is_large_lease(&self, lease: LeaseId) -> bool {
-        let keys = self.state.leases.keys_len(lease) as u64;
-        let budget_bytes = self
-            .state
-            .paging()
-            .map_or(u64::MAX, |paging| paging.budget_bytes());
-        keys >= LARGE_LEASE_KEYS_MIN && keys * REVOKED_KEY_BYTES > budget_bytes / 4
     }
 
     /// Marks a log entry that contains no store command as applied.

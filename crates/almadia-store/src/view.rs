@@ -8,7 +8,7 @@ use crate::compaction::{self, SweptRevisions};
 use crate::downgrade::Downgrade;
 use crate::hash::{CompactionHashState, HistoryHash};
 use crate::import::ImportTable;
-use crate::index::{Index, UsageChange};
+use crate::index::{Index, RangeTombstone};
 use crate::journal::Journal;
 use crate::lease::LeaseTable;
 use crate::outcome::{RangeResult, Refusal, TxnResult};
@@ -22,6 +22,7 @@ use crate::txn;
 use crate::view_age::ViewGeneration;
 use almadia_command::{LeaseId, LogIndex, Range, Revision, Term, Txn};
 use bytes::Bytes;
+use imbl::OrdMap;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,6 +41,10 @@ pub struct View {
     pub(crate) index: Index,
     /// The revision log: the records that are neither compacted nor evicted, and those that a checkpoint or a live watcher still needs.
     pub(crate) revlog: RecordSequence,
+    /// The range tombstones of the revision log, by the position of their first record.
+    pub(crate) range_tombstones: OrdMap<Position, Arc<RangeTombstone>>,
+    /// A command that changes more keys uses range tombstones; `None` if they are disabled.
+    pub(crate) itemized_keys_max: Option<u64>,
     /// Memory used by the records in the revision log.
     pub(crate) revlog_bytes: u64,
     /// The revision log has every record after this revision. The others are compacted, or in the segments of `paged`.
@@ -60,6 +65,7 @@ pub struct View {
     pub(crate) quotas: QuotaTable,
     pub(crate) cluster: ClusterTable,
     pub(crate) journal: Journal,
+    /// The hash of all changes except the pending range tombstones.
     pub(crate) hash: HistoryHash,
     /// The state captured at the last locally applied compaction.
     pub(crate) sealed: Option<Arc<CompactionHashState>>,
@@ -93,6 +99,8 @@ impl View {
             compacted: Revision(0),
             index: Index::default(),
             revlog: RecordSequence::default(),
+            range_tombstones: OrdMap::new(),
+            itemized_keys_max: None,
             released: Revision(0),
             revlog_bytes: 0,
             swept: SweptRevisions::default(),
@@ -168,12 +176,18 @@ impl View {
         if revision > self.revision {
             return Err(Refusal::FutureRevision);
         }
-        let mut hash = self.hash;
+        let mut hash = self.complete_hash();
         self.scanning(revision, || {
             self.changes_after(revision)
                 .try_for_each(|record| record.map(|record| hash.take_away(&record)))
         })?;
         Ok(hash)
+    }
+
+    fn complete_hash(&self) -> HistoryHash {
+        let pending = self.index.pending().iter();
+        let hashes = pending.map(|pending| self.blocking(|| pending.tombstone.hash()));
+        hashes.fold(self.hash, HistoryHash::plus)
     }
 
     /// Returns the state captured at the last compaction for corruption checks, or `None` if none ran since loading.
@@ -198,7 +212,7 @@ impl View {
         table::save(&self.import, &mut sections);
         table::save(&self.quotas, &mut sections);
         table::save(&self.cluster, &mut sections);
-        table::save(&self.hash, &mut sections);
+        table::save(&self.complete_hash(), &mut sections);
         sections
     }
 
@@ -277,15 +291,16 @@ impl View {
         key: &[u8],
         make: impl FnOnce(Option<&Record>) -> Record,
     ) -> (Record, Option<Record>) {
+        self.expand_within(KeyBounds::new(key, &[]));
         let done = self.index.upsert(key, make);
         let previous = done.previous.filter(|previous| !previous.is_tombstone());
-        self.account(&done.record, previous.as_ref(), &done.change);
+        self.quotas.account(key, &done.change);
+        self.account(&done.record, previous.as_ref());
         (done.record, previous)
     }
 
-    /// Updates quotas, sizes and leases for a new version. `previous` is the live version that it replaces.
-    pub(crate) fn account(&mut self, record: &Record, previous: Option<&Record>, change: &UsageChange) {
-        self.quotas.account(record.key(), change);
+    /// Updates sizes and leases for a new version. `previous` is the live version that it replaces.
+    pub(crate) fn account(&mut self, record: &Record, previous: Option<&Record>) {
         self.sizes.revisions += 1;
         self.sizes.bytes += record.encoded_len();
         self.sizes.live_bytes -= previous.map_or(0, Record::encoded_len);
@@ -296,33 +311,6 @@ impl View {
         }
         self.leases
             .move_key(record.key(), previous.map_or(LeaseId(0), Record::lease), lease);
-    }
-
-    /// Appends a record to the revision log.
-    pub(crate) fn log(&mut self, record: Record) {
-        self.revlog_bytes += record.memory_bytes();
-        self.revlog.push(record);
-    }
-
-    /// Iterates over the revision log after `revision`. The log always contains all records not yet checkpointed.
-    pub(crate) fn recent_after(&self, revision: Revision) -> impl Iterator<Item = &Record> {
-        let start = self
-            .revlog
-            .partition_point(|record| record.mod_revision() <= revision);
-        self.revlog.iter_from(start)
-    }
-
-    /// Returns the record at `position`, if the revision log has it.
-    pub(crate) fn recent_at(&self, position: Position) -> Option<Cow<'_, Record>> {
-        let record = self
-            .revlog
-            .get(self.revlog.partition_point(|record| record.position() < position))?;
-        (record.position() == position).then_some(Cow::Borrowed(record))
-    }
-
-    /// Returns true if the revision log contains every record at or after `revision`.
-    pub(crate) fn holds_from(&self, revision: Revision) -> bool {
-        revision > self.released
     }
 
     /// Records that everything up to `revision` is checkpointed, so that compaction need not retain it. Compaction
@@ -354,7 +342,7 @@ impl View {
         compaction::needs_checkpoint(self)
     }
 
-    /// Returns true if [`crate::Store::compact_slice`] has work to do: either [`View::compaction_pending`] is true, or
+    /// Returns true if [`crate::Store::compact_slice`] has work to do: a compaction or a deletion is pending, or
     /// a new checkpoint allows records to be released.
     pub fn has_leftovers(&self) -> bool {
         compaction::has_leftovers(self)

@@ -196,7 +196,7 @@ async fn attached_keys<B: Backend>(
     let count = view.leases().keys_len(lease) as u64;
     let measured = view.clone();
     let measure = move || {
-        let keys = measured.leases().key_copies(lease);
+        let keys = measured.lease_keys(lease);
         keys.map(|key| (key.len() + size_of::<AttachedKey>()) as u64)
             .sum()
     };
@@ -208,7 +208,7 @@ async fn attached_keys<B: Backend>(
         .wait_with_view(caller, view, RequiredPermission::ReadLease(lease).into(), memory)
         .await?;
     let memory = memory?;
-    let keys = move || RepeatedField::of(view.leases().key_copies(lease).map(AttachedKey));
+    let keys = move || RepeatedField::of(view.lease_keys(lease).map(AttachedKey));
     Ok((shared.budget.build(count, keys).await?, memory))
 }
 

@@ -154,8 +154,15 @@ impl<'a> RequestUser<'a> {
         }
         // Checking one key per permitted interval makes the cost independent of the lease size.
         let mut from: &[u8] = &[];
-        while let Some(key) = self.state.leases.first_key_from(lease, from) {
-            self.may_touch(actor, &key, &[], permitted)?;
+        while let Some(mut key) = self.state.leases.keys_from(lease, from).next() {
+            if self.may_touch(actor, &key, &[], permitted).is_err() {
+                // The key may be deleted, but not yet detached.
+                let Some(live) = self.state.lease_keys_from(lease, from).next() else {
+                    break;
+                };
+                key = live;
+                self.may_touch(actor, &key, &[], permitted)?;
+            }
             let sets = self
                 .user
                 .into_iter()

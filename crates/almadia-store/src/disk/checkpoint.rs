@@ -2,6 +2,7 @@
 
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{LogIndex, Revision, Term};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::batch::{SegmentBatch, infos, remove_all};
@@ -126,6 +127,7 @@ impl DiskStore {
     /// Publishes the segments of the current manifest to the store, which may then evict their records.
     fn publish_segments(&self, revision: Revision, written: &[Arc<OpenSegment>]) {
         let Some(pager) = &self.pager else { return };
+        pager.free_unused();
         let named = &self.current.segments;
         let is_named = |info: &SegmentInfo| {
             named.get(named.partition_point(|other| other.first < info.first)) == Some(info)
@@ -166,14 +168,14 @@ impl DiskStore {
         }
         // Above `from` nothing is dead at `from`; at a higher compacted revision some tombstones may be.
         let mut batch = SegmentBatch::new(&self.options, from.min(view.compacted().0));
-        let is_needed = |record: &&Record| {
+        let is_needed = |record: &Cow<'_, Record>| {
             record.mod_revision() >= view.compacted() || record.is_tombstone() || view.is_live(record)
         };
         for record in view.recent_after(Revision(from)).filter(is_needed) {
             let pushed = batch.push(
                 self.disk.as_ref(),
                 &mut self.next_generation,
-                &StoredRecord::from(record),
+                &StoredRecord::from(&*record),
             );
             if let Err(error) = pushed {
                 batch.abandon(self.disk.as_ref());

@@ -220,6 +220,9 @@ impl DiskStore {
     /// On a disk error the rewrite is abandoned, the state is unchanged, and a later call starts over. An unreadable
     /// segment is first repaired from `view`; see [`DiskStore::scrub`].
     pub fn collect_garbage(&mut self, view: &View) -> Result<bool, StorageError> {
+        if let Some(pager) = &self.pager {
+            pager.free_unused();
+        }
         if view.applied().0 < self.current.applied.0 {
             return Ok(false);
         }

@@ -2,7 +2,7 @@
 
 use super::leaf::Leaf;
 use super::node::{InnerNode, Node, Prefetch};
-use super::{EntryRef, IndexSpan};
+use super::{EntryRef, Index, IndexSpan, PendingTombstone};
 
 /// A position in the tree: the path from the root and a slot in a leaf.
 #[derive(Clone)]
@@ -11,15 +11,16 @@ struct TreePosition<'a> {
     way: Vec<(&'a InnerNode, usize)>,
     leaf: &'a Leaf,
     slot: usize,
+    pending: &'a [PendingTombstone],
     /// Whether the caller will read older versions.
     looks_back: bool,
 }
 
 impl<'a> TreePosition<'a> {
-    /// Seeks to the entry at `position`, which must exist.
-    fn select(root: &'a Node, mut position: u64, looks_back: bool) -> Self {
+    /// Seeks to the entry at `offset` in the span, which must exist.
+    fn select(index: &'a Index, span: IndexSpan, offset: u64, looks_back: bool) -> Self {
         let mut way = Vec::new();
-        let mut node = root;
+        let (mut node, mut position) = (&index.root, span.before.entries + offset);
         loop {
             match node {
                 Node::Leaf(leaf) => {
@@ -27,6 +28,7 @@ impl<'a> TreePosition<'a> {
                         way,
                         leaf,
                         slot: position as usize,
+                        pending: if span.has_pending { index.pending() } else { &[] },
                         looks_back,
                     };
                 }
@@ -41,7 +43,7 @@ impl<'a> TreePosition<'a> {
     }
 
     fn entry(&self) -> EntryRef<'a> {
-        self.leaf.entry(self.slot)
+        self.leaf.entry(self.slot, self.pending)
     }
 
     /// Moves to the first slot of the next leaf, if there is one.
@@ -103,10 +105,10 @@ pub(crate) struct ForwardIter<'a> {
 }
 
 impl<'a> ForwardIter<'a> {
-    pub(super) fn new(root: &'a Node, span: IndexSpan, looks_back: bool) -> Self {
+    pub(super) fn new(index: &'a Index, span: IndexSpan, looks_back: bool) -> Self {
         let left = span.inside.entries;
         Self {
-            place: (left > 0).then(|| TreePosition::select(root, span.first, looks_back)),
+            place: (left > 0).then(|| TreePosition::select(index, span, 0, looks_back)),
             left,
         }
     }
@@ -135,10 +137,10 @@ pub(crate) struct ReverseIter<'a> {
 }
 
 impl<'a> ReverseIter<'a> {
-    pub(super) fn new(root: &'a Node, span: IndexSpan, looks_back: bool) -> Self {
+    pub(super) fn new(index: &'a Index, span: IndexSpan, looks_back: bool) -> Self {
         let left = span.inside.entries;
         Self {
-            place: (left > 0).then(|| TreePosition::select(root, span.first + left - 1, looks_back)),
+            place: (left > 0).then(|| TreePosition::select(index, span, left - 1, looks_back)),
             left,
         }
     }

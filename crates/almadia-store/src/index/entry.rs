@@ -1,5 +1,6 @@
 //! Provides access to all versions of one key in a leaf.
 
+use super::PendingTombstone;
 use super::leaf::Leaf;
 use super::version::Version;
 use crate::record::{Position, Record, end_of};
@@ -11,6 +12,7 @@ use std::borrow::Cow;
 pub(crate) struct EntryRef<'a> {
     pub(super) leaf: &'a Leaf,
     pub(super) slot: usize,
+    pub(super) pending: &'a [PendingTombstone],
 }
 
 impl<'a> EntryRef<'a> {
@@ -21,14 +23,31 @@ impl<'a> EntryRef<'a> {
     /// The newest version, which may be a tombstone.
     #[inline]
     pub(crate) fn newest(self) -> Version<'a> {
-        self.leaf.newest(self.slot)
+        (self.pending_before((Revision(i64::MAX), 0))).unwrap_or_else(|| self.leaf.newest(self.slot))
+    }
+
+    #[inline]
+    fn newest_before(self, end: Position) -> Option<Version<'a>> {
+        (self.pending_before(end)).or_else(|| self.leaf.before(self.slot, end))
+    }
+
+    /// Returns the key's pending tombstone, if it has one before `end`.
+    #[inline]
+    fn pending_before(self, end: Position) -> Option<Version<'a>> {
+        let oldest = self.pending.first()?;
+        if end <= oldest.tombstone.first().position() || !self.leaf.is_live(self.slot) {
+            return None;
+        }
+        let key = self.key();
+        let position = (self.pending.iter()).find_map(|pending| pending.position_of(&key))?;
+        (position < end).then(|| self.leaf.tombstone_at(self.slot, position))
     }
 
     /// Returns the version visible at `revision` (by default the latest), or `None` if the key did not exist.
     #[inline]
     pub(crate) fn version_at(self, revision: Option<Revision>) -> Option<Version<'a>> {
         let seen = match revision {
-            Some(revision) => self.leaf.before(self.slot, end_of(revision))?,
+            Some(revision) => self.newest_before(end_of(revision))?,
             None if self.leaf.is_live(self.slot) => self.newest(),
             None => return None,
         };
@@ -44,8 +63,7 @@ impl<'a> EntryRef<'a> {
     /// The versions before `end`, newest first, tombstones included.
     pub(crate) fn before(self, mut end: Position) -> impl Iterator<Item = Version<'a>> {
         std::iter::from_fn(move || {
-            self.leaf
-                .before(self.slot, end)
+            self.newest_before(end)
                 .inspect(|version| end = version.position())
         })
     }

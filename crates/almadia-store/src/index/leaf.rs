@@ -6,14 +6,13 @@
 //! until the key is written again.
 
 use super::base::LeafBase;
-use super::delete::MakeTombstone;
 use super::node::Prefetch;
 use super::rows::PackedRows;
 use super::slots::InlineVec;
 use super::sweep::{SweepFlags, SweepOptions, SweepStats};
 use super::tombstones::LeafTombstones;
 use super::version::{Version, VersionMetadata};
-use super::{EntryRef, KeyCounts, UsageChange};
+use super::{EntryRef, KeyCounts, PendingTombstone, UsageChange};
 use crate::record::{Position, Record};
 use crate::usage::Usage;
 use std::hint::black_box;
@@ -123,6 +122,11 @@ impl Leaf {
         Arc::strong_count(&self.base)
     }
 
+    /// Returns true if one leaf is a copy of the other to which only tombstones were added.
+    pub(super) fn has_same_records(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.base, &other.base) && self.slots == other.slots
+    }
+
     pub(super) fn touch_history(&self) {
         self.base.touch_history();
     }
@@ -165,8 +169,12 @@ impl Leaf {
         self.live & 1 << slot != 0
     }
 
-    pub(super) fn entry(&self, slot: usize) -> EntryRef<'_> {
-        EntryRef { leaf: self, slot }
+    pub(super) fn entry<'a>(&'a self, slot: usize, pending: &'a [PendingTombstone]) -> EntryRef<'a> {
+        EntryRef {
+            leaf: self,
+            slot,
+            pending,
+        }
     }
 
     /// The key's newest version before `end`.
@@ -241,17 +249,6 @@ impl Leaf {
         let place = 8 * self.fresh.len();
         self.slots = self.slots & !(0xff << place) | (slot as u64) << place;
         self.fresh.push(record);
-    }
-
-    /// Adds a tombstone for each live key in `slots`.
-    pub(super) fn delete(&mut self, slots: std::ops::Range<usize>, make: &mut MakeTombstone<'_>) {
-        self.touch();
-        for slot in slots {
-            let Some((tombstone, change)) = self.entry(slot).at(None).map(|previous| make(&previous)) else {
-                continue;
-            };
-            self.supersede(slot, &tombstone, &change);
-        }
     }
 
     /// Rebuilds the base, merging in the fresh versions.

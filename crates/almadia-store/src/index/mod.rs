@@ -5,15 +5,17 @@
 //! takes two descents. They also store the live and history bytes of each child, for the usage of a prefix.
 //! The index has every key and the metadata of every version; records may be evicted.
 //!
+//! Lookups, iterators and key counts include the pending range tombstones; bytes do not.
 //! Which version a reader may see is decided only in [`EntryRef::version_at`].
 
 mod base;
 mod cursor;
-mod delete;
 mod entry;
 mod history;
+mod key_set;
 mod leaf;
 mod node;
+mod range_tombstone;
 mod rows;
 mod separators;
 mod slots;
@@ -36,6 +38,8 @@ use triomphe::Arc;
 
 pub(crate) use cursor::{ForwardIter, ReverseIter};
 pub(crate) use entry::EntryRef;
+pub(crate) use key_set::KeySet;
+pub(crate) use range_tombstone::{PendingTombstone, RangeTombstone};
 pub(crate) use rows::PackedRows;
 pub(crate) use sweep::{SweepFlags, SweepOptions};
 pub(crate) use usage::{UsageChange, UsageSink};
@@ -81,17 +85,32 @@ impl Sub for KeyCounts {
 /// A contiguous range of index entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IndexSpan {
-    /// Number of entries before the span.
-    first: u64,
+    /// Key counts before the span, as the leaves have them.
+    before: KeyCounts,
+    /// Whether the span has keys whose tombstones are pending.
+    has_pending: bool,
     /// Key counts within the span.
     pub(crate) inside: KeyCounts,
+}
+
+impl IndexSpan {
+    /// Returns the entries that a read at this revision must visit.
+    pub(crate) fn visible(mut self, at: Option<Revision>) -> Self {
+        if at.is_none() && self.inside.live == 0 {
+            self.inside.entries = 0;
+        }
+        self
+    }
 }
 
 /// The key index, a copy-on-write B+tree. See the module documentation.
 #[derive(Clone)]
 pub(crate) struct Index {
     root: Node,
+    /// The key counts of the leaves.
     total: KeyCounts,
+    /// Deletions that the leaves do not have yet, oldest first. A key is pending in at most one, and live in its leaf.
+    pending: Arc<Vec<PendingTombstone>>,
     /// The sum of [`Leaf::bytes`].
     bytes: i64,
     record_bytes: u64,
@@ -102,6 +121,7 @@ impl Default for Index {
         Self {
             root: Node::Leaf(Arc::new(Leaf::empty())),
             total: KeyCounts::default(),
+            pending: Arc::default(),
             bytes: 0,
             record_bytes: 0,
         }
@@ -111,7 +131,23 @@ impl Default for Index {
 impl Index {
     /// Returns the key counts of the whole index.
     pub(crate) fn total(&self) -> KeyCounts {
-        self.total
+        KeyCounts {
+            live: self.total.live - self.pending.iter().map(PendingTombstone::len).sum::<u64>(),
+            ..self.total
+        }
+    }
+
+    pub(crate) fn pending(&self) -> &[PendingTombstone] {
+        &self.pending
+    }
+
+    pub(crate) fn pending_mut(&mut self) -> &mut Vec<PendingTombstone> {
+        Arc::make_mut(&mut self.pending)
+    }
+
+    /// Counts the keys within `bounds` whose tombstones are pending.
+    pub(crate) fn pending_count(&self, bounds: KeyBounds<'_>) -> u64 {
+        self.pending.iter().map(|pending| pending.count(bounds)).sum()
     }
 
     /// Estimates memory usage, excluding records and older versions.
@@ -134,29 +170,16 @@ impl Index {
         let mut node = &self.root;
         loop {
             match node {
-                Node::Leaf(leaf) => return leaf.find(key).ok().map(|slot| leaf.entry(slot)),
+                Node::Leaf(leaf) => return leaf.find(key).ok().map(|slot| leaf.entry(slot, &self.pending)),
                 Node::Inner(inner) => node = inner.child(inner.child_of(key)),
             }
         }
     }
 
-    /// Counts the keys that sort before `key`.
-    pub(crate) fn rank(&self, key: &[u8]) -> KeyCounts {
-        let mut before = KeyCounts::default();
-        let mut node = &self.root;
-        loop {
-            match node {
-                Node::Leaf(leaf) => {
-                    let slot = leaf.find(key).unwrap_or_else(|slot| slot);
-                    return before + leaf.counts_before(slot);
-                }
-                Node::Inner(inner) => {
-                    let child = inner.child_of(key);
-                    before += inner.counts_before(child);
-                    node = inner.child(child);
-                }
-            }
-        }
+    /// Counts the keys that sort before `key`, as the leaves have them.
+    fn rank(&self, key: &[u8]) -> KeyCounts {
+        let (leaf, before) = self.root.leaf_of(key);
+        before + leaf.counts_before(leaf.find(key).unwrap_or_else(|slot| slot))
     }
 
     /// Returns the span of the entries within `bounds`.
@@ -164,11 +187,11 @@ impl Index {
         let first = self.rank(bounds.start);
         let past = match bounds.end {
             UpperBound::Only => {
-                let newest = self.get(bounds.start).map(EntryRef::newest);
-                let live = newest.is_some_and(|record| !record.is_tombstone());
+                let entry = self.get(bounds.start);
+                let live = entry.is_some_and(|entry| entry.leaf.is_live(entry.slot));
                 first
                     + KeyCounts {
-                        entries: u64::from(newest.is_some()),
+                        entries: u64::from(entry.is_some()),
                         live: u64::from(live),
                     }
             }
@@ -176,25 +199,28 @@ impl Index {
             UpperBound::Before(end) => self.rank(end),
             UpperBound::Open => self.total,
         };
+        let (mut inside, pending) = (past - first, self.pending_count(bounds));
+        inside.live -= pending;
         IndexSpan {
-            first: first.entries,
-            inside: past - first,
+            before: first,
+            has_pending: pending > 0,
+            inside,
         }
     }
 
     /// Iterates lazily over a span in key order. The span must come from this index.
     pub(crate) fn forward(&self, span: IndexSpan) -> ForwardIter<'_> {
-        ForwardIter::new(&self.root, span, false)
+        ForwardIter::new(self, span, false)
     }
 
     /// Iterates over a span in key order. With `looks_back`, prefetches older versions leaf by leaf.
     pub(crate) fn forward_looking(&self, span: IndexSpan, looks_back: bool) -> ForwardIter<'_> {
-        ForwardIter::new(&self.root, span, looks_back)
+        ForwardIter::new(self, span, looks_back)
     }
 
     /// Iterates over a span in reverse key order.
     pub(crate) fn backward(&self, span: IndexSpan) -> ReverseIter<'_> {
-        ReverseIter::new(&self.root, span, false)
+        ReverseIter::new(self, span, false)
     }
 
     /// Iterates over the visible versions within `bounds`, in key order.
@@ -205,7 +231,10 @@ impl Index {
     ) -> impl Iterator<Item = Cow<'_, Record>> {
         let (one, many) = match bounds.end {
             UpperBound::Only => (self.get(bounds.start), None),
-            _ => (None, Some(self.forward_looking(self.span(bounds), at.is_some()))),
+            _ => (
+                None,
+                Some(self.forward_looking(self.span(bounds).visible(at), at.is_some())),
+            ),
         };
         one.into_iter()
             .chain(many.into_iter().flatten())

@@ -41,6 +41,21 @@ impl Node {
         }
     }
 
+    /// Returns the leaf in which `key` belongs, and the key counts of the leaves before it.
+    pub(super) fn leaf_of(&self, key: &[u8]) -> (&Leaf, KeyCounts) {
+        let (mut node, mut before) = (self, KeyCounts::default());
+        loop {
+            match node {
+                Self::Leaf(leaf) => return (leaf, before),
+                Self::Inner(inner) => {
+                    let child = inner.child_of(key);
+                    before += inner.counts_before(child);
+                    node = inner.child(child);
+                }
+            }
+        }
+    }
+
     pub(super) fn usage(&self) -> Usage {
         match self {
             Self::Leaf(leaf) => leaf.usage(),

@@ -106,7 +106,13 @@ impl PackedRows {
 
     /// All keys, in order.
     pub(crate) fn keys(&self) -> impl Iterator<Item = Vec<u8>> {
-        self.iter().map(|row| [self.prefix(), row.suffix].concat())
+        self.keys_from(0)
+    }
+
+    pub(crate) fn keys_from(&self, slot: usize) -> impl Iterator<Item = Vec<u8>> {
+        self.iter()
+            .skip(slot)
+            .map(|row| [self.prefix(), row.suffix].concat())
     }
 
     /// Returns each key without the common prefix.

@@ -2,10 +2,10 @@
 //!
 //! Inner nodes keep flags for each child, so a sweep visits only leaves that may need work, and copies each once.
 
-use super::Index;
 use super::leaf::{LEAF_MAX, Leaf};
 use super::node::{INNER_MAX, InnerNode, Node};
 use super::version::Version;
+use super::{Index, RangeTombstone};
 use crate::record::{Position, Record};
 use almadia_command::Revision;
 use std::ops::BitOr;
@@ -94,15 +94,17 @@ impl SweepStats {
 
 impl Index {
     /// Sweeps leaves starting at key `from` until `effort_max` is spent, always processing at least one. Returns the
-    /// key to resume at, or `None` when done.
+    /// key to resume at, or `None` when done. Skips the leaves that `sharing` holds too: trimming them would copy their
+    /// keys and free nothing.
     pub(crate) fn sweep(
         &mut self,
         from: &[u8],
         trim: SweepOptions,
+        sharing: &[std::sync::Arc<RangeTombstone>],
         effort_max: u64,
     ) -> (SweepStats, Option<Vec<u8>>) {
         let mut freed = SweepStats::default();
-        let next = sweep(&mut self.root, from, trim, effort_max, &mut freed);
+        let next = sweep(&mut self.root, from, trim, sharing, effort_max, &mut freed);
         self.total = self.root.counts();
         self.record_bytes -= freed.record_bytes;
         self.bytes -= freed.index_bytes;
@@ -120,13 +122,16 @@ fn sweep(
     node: &mut Node,
     from: &[u8],
     trim: SweepOptions,
+    sharing: &[std::sync::Arc<RangeTombstone>],
     effort_max: u64,
     freed: &mut SweepStats,
 ) -> Option<Vec<u8>> {
     let inner = match node {
         Node::Leaf(leaf) => {
             let before = leaf.bytes();
-            Arc::make_mut(leaf).trim(trim, freed);
+            if !sharing.iter().any(|tombstone| tombstone.shares(leaf)) {
+                Arc::make_mut(leaf).trim(trim, freed);
+            }
             freed.index_bytes += before - leaf.bytes();
             freed.effort += LEAF_EFFORT;
             return None;
@@ -144,7 +149,7 @@ fn sweep(
             break;
         }
         let before = inner.counts_of(at);
-        next = sweep(inner.child_mut(at), from, trim, effort_max, freed);
+        next = sweep(inner.child_mut(at), from, trim, sharing, effort_max, freed);
         inner.recount(at);
         has_shrunk |= inner.counts_of(at) != before;
         if next.is_some() {

@@ -149,7 +149,7 @@ fn compact_model(model: &mut Model, compacted: Revision) -> (u64, u64) {
 fn sweep(index: &mut Index, trim: SweepOptions, effort: u64) -> ((u64, u64), usize) {
     let (mut dropped, mut pieces, mut from) = ((0, 0), 0, Some(Vec::new()));
     while let Some(key) = from {
-        let (freed, next) = index.sweep(&key, trim, effort);
+        let (freed, next) = index.sweep(&key, trim, &[], effort);
         assert!(next.as_ref().is_none_or(|next| *next > key), "it goes on");
         (dropped, pieces, from) = (
             (dropped.0 + freed.versions, dropped.1 + freed.bytes),

@@ -28,7 +28,8 @@ pub(crate) struct UpsertResult {
 type Split = Option<(Vec<u8>, Node)>;
 
 impl Index {
-    /// Adds a version of `key`. `make` receives the current version and must return a record for the same key.
+    /// Adds a version of `key`. `make` receives the current version and must return a record for the same key. It ignores
+    /// pending tombstones.
     pub(crate) fn upsert(
         &mut self,
         key: &[u8],
@@ -96,7 +97,7 @@ fn upsert_in_leaf(
     make: impl FnOnce(Option<&Record>) -> Record,
 ) -> (UpsertResult, Split) {
     let found = leaf.find(key);
-    let entry = found.ok().map(|slot| leaf.entry(slot));
+    let entry = found.ok().map(|slot| leaf.entry(slot, &[]));
     let previous = entry.map(|entry| entry.record(entry.newest()).into_owned());
     let record = make(previous.as_ref());
     assert_eq!(record.key(), key, "a version is added to its own key");

@@ -1,12 +1,16 @@
 //! Computes key counts and sizes by prefix, using per-node aggregates where possible.
 
-use super::Index;
 use super::leaf::Leaf;
 use super::node::{Node, Prefetch};
 use super::rows::shared;
 use super::version::Version;
+use super::{Index, RangeTombstone};
 use crate::record::Record;
 use crate::usage::Usage;
+use std::ops::Range;
+
+/// Up to this many keys are looked up one by one instead of being summed from the inner nodes.
+const LOOKED_UP_KEYS_MAX: u64 = if cfg!(test) { 2 } else { 256 };
 
 /// Receives the usage under a prefix in key order, aggregated into the largest groups that it accepts.
 pub(crate) trait UsageSink {
@@ -85,6 +89,45 @@ impl Index {
         let mut sum = Usage::default();
         self.visit_usage(prefix, &mut sum);
         sum
+    }
+
+    /// Returns the live bytes of the keys at `ranks` of a tombstone that is about to be added. It takes O(log n) unless
+    /// other live keys lie between them.
+    pub(crate) fn live_bytes_of(&self, tombstone: &RangeTombstone, ranks: Range<u64>) -> u64 {
+        let count = ranks.end - ranks.start;
+        if count <= LOOKED_UP_KEYS_MAX {
+            let bytes = |key: Vec<u8>| Some(self.get(&key)?.newest().live_bytes(key.len()));
+            return tombstone.keys(ranks).filter_map(bytes).sum();
+        }
+        let before = |rank: u64| -> Usage {
+            tombstone
+                .keys(rank..rank + 1)
+                .map(|key| self.usage_before(&key))
+                .sum()
+        };
+        let (middle, last) = (ranks.start + count / 2, ranks.end - 1);
+        let between = before(last) - before(ranks.start);
+        if between.keys == count - 1 {
+            return between.live_bytes + self.live_bytes_of(tombstone, last..ranks.end);
+        }
+        self.live_bytes_of(tombstone, ranks.start..middle) + self.live_bytes_of(tombstone, middle..ranks.end)
+    }
+
+    fn usage_before(&self, key: &[u8]) -> Usage {
+        let (mut node, mut before) = (&self.root, Usage::default());
+        loop {
+            match node {
+                Node::Inner(inner) => {
+                    let child = inner.child_of(key);
+                    before += (0..child).map(|at| inner.usage_of(at)).sum();
+                    node = inner.child(child);
+                }
+                Node::Leaf(leaf) => {
+                    let slot = leaf.find(key).unwrap_or_else(|slot| slot);
+                    return before + leaf.usage_by_key().take(slot).map(|(_, usage)| usage).sum();
+                }
+            }
+        }
     }
 
     /// Passes the usage of the keys that start with `prefix` to `sink`.

@@ -41,8 +41,8 @@ pub(super) struct AttachedKeys {
 }
 
 #[derive(Clone, Default)]
-struct KeyChunk {
-    rows: PackedRows,
+pub(super) struct KeyChunk {
+    pub(super) rows: PackedRows,
     /// An unpacked copy of the keys, created when a caller first borrows them.
     lent: OnceLock<Box<[HeldKey]>>,
 }
@@ -83,16 +83,17 @@ impl LeaseKeys {
         self.keys.get(&lease).into_iter().flat_map(AttachedKeys::iter)
     }
 
-    pub(super) fn first_from(&self, lease: LeaseId, from: &[u8]) -> Option<Vec<u8>> {
-        let held = self.keys.get(&lease)?;
-        let containing = held.rest.get_prev(from).map_or(&held.first, |(_, chunk)| chunk);
-        let later = held
-            .rest
-            .range::<_, [u8]>((Bound::Excluded(from), Bound::Unbounded));
-        let chunks = std::iter::once(containing).chain(later.map(|(_, chunk)| chunk));
-        chunks
-            .flat_map(|chunk| chunk.rows.keys())
-            .find(|key| key.as_slice() >= from)
+    pub(super) fn copies_from(&self, lease: LeaseId, from: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        let chunks = self.keys.get(&lease).into_iter().flat_map(move |held| {
+            let containing = held.rest.get_prev(from).map_or(&held.first, |(_, chunk)| chunk);
+            let later = (held.rest).range::<_, [u8]>((Bound::Excluded(from), Bound::Unbounded));
+            std::iter::once(containing).chain(later.map(|(_, chunk)| chunk))
+        });
+        chunks.flat_map(|chunk| {
+            chunk
+                .rows
+                .keys_from(chunk.rows.find(from).unwrap_or_else(|slot| slot))
+        })
     }
 
     pub(super) fn len(&self, lease: LeaseId) -> usize {
@@ -111,7 +112,7 @@ impl AttachedKeys {
         self.chunks().flat_map(|chunk| chunk.rows.keys())
     }
 
-    fn chunks(&self) -> impl Iterator<Item = &Arc<KeyChunk>> {
+    pub(super) fn chunks(&self) -> impl Iterator<Item = &Arc<KeyChunk>> {
         std::iter::once(&self.first).chain(self.rest.values())
     }
 
@@ -242,7 +243,7 @@ mod tests {
             let (mut held, mut plain, lease) = (LeaseKeys::default(), BTreeSet::<Vec<u8>>::new(), LeaseId(1));
             for (attaches, key) in steps {
                 let before = (held.clone(), plain.clone());
-                prop_assert_eq!(held.first_from(lease, &key), plain.range(key.clone()..).next().cloned());
+                prop_assert_eq!(held.copies_from(lease, &key).next(), plain.range(key.clone()..).next().cloned());
                 if attaches {
                     held.attach(&key, lease);
                     plain.insert(key);

@@ -4,10 +4,12 @@
 //! through the log. Every view contains the table, so it is cheap to clone with any number of leases and keys.
 
 mod held;
+mod revoked;
 #[cfg(test)]
 mod tests;
 
 use crate::apply;
+use crate::bounds::KeyBounds;
 use crate::outcome::{CommandResponse, Refusal};
 
 use crate::table::{MetadataTable, TableError};
@@ -19,6 +21,7 @@ use held::{AttachedKeys, LeaseKeys};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use prost::Message;
+use revoked::RevokedKeys;
 
 /// etcd's maximum TTL in seconds (285 years).
 const TTL_MAX: i64 = 9_000_000_000;
@@ -95,9 +98,9 @@ impl LeaseTable {
         self.held.copies(lease)
     }
 
-    /// Returns the lease's first key at or after `from`.
-    pub(crate) fn first_key_from(&self, lease: LeaseId, from: &[u8]) -> Option<Vec<u8>> {
-        self.held.first_from(lease, from)
+    /// Copies of the lease's keys at or after `from`, in order.
+    pub(crate) fn keys_from(&self, lease: LeaseId, from: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        self.held.copies_from(lease, from)
     }
 
     /// Returns the number of keys attached to a lease.
@@ -224,6 +227,18 @@ impl LeaseTable {
     }
 }
 
+impl View {
+    /// Like [`LeaseTable::key_copies`], but without the keys of a [pending deletion](View::deletion_pending).
+    pub fn lease_keys(&self, lease: LeaseId) -> impl Iterator<Item = Vec<u8>> {
+        self.lease_keys_from(lease, &[])
+    }
+
+    pub(crate) fn lease_keys_from(&self, lease: LeaseId, from: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        (self.leases.keys_from(lease, from))
+            .filter(|key| self.index.pending_count(KeyBounds::new(key, &[])) == 0)
+    }
+}
+
 pub(crate) fn apply_grant(state: &mut View, grant: &LeaseGrant) -> Result<CommandResponse, Refusal> {
     let id = LeaseId(grant.id);
     // The API layer chooses an id when the client gives none; 0 means "no lease" everywhere else.
@@ -255,8 +270,9 @@ pub(crate) fn apply_revoke(
     if !state.leases.is_of(id, revoke.granted) {
         return Err(Refusal::LeaseNotFound);
     }
+    state.expand_lease(id);
     let keys = state.leases.end(id).ok_or(Refusal::LeaseNotFound)?;
-    apply::delete_keys(state, keys.iter(), provenance);
+    apply::delete_keys(state, Box::new(RevokedKeys::new(keys)), provenance);
     Ok(CommandResponse::LeaseRevoke)
 }
 

@@ -123,16 +123,13 @@ impl View {
         let cursor = self.cursor().filter(|_| from.0 <= self.released);
         // The revision log may still have a part of the revision that it released last.
         let first = cursor.as_ref().map_or(position, |_| end_of(self.released));
-        let recent = self
-            .revlog
-            .iter_from(self.revlog.partition_point(|record| record.position() < first));
         let evicted = cursor
             .map(|cursor| cursor.scan(from, self.released))
             .into_iter()
             .flatten();
         evicted
             .map(|record| record.map(Cow::Owned))
-            .chain(recent.map(|record| Ok(Cow::Borrowed(record))))
+            .chain(self.recent_from(first).map(Ok))
     }
 
     /// Iterates in revision order over all records visible to reads or watches. Blocks on I/O. Stop at the first error.
@@ -143,8 +140,7 @@ impl View {
             evicted = Some(cursor.scan(Position::default(), last.min(self.released)));
             resident.extend(
                 self.recent_after(self.released)
-                    .take_while(|record| record.mod_revision() <= last)
-                    .map(Cow::Borrowed),
+                    .take_while(|record| record.mod_revision() <= last),
             );
         } else {
             resident.extend(
@@ -166,7 +162,16 @@ impl View {
 
     /// Runs `work`, which may read all changes after `revision`.
     pub(crate) fn scanning<T>(&self, revision: Revision, work: impl FnOnce() -> T) -> T {
-        match self.paging().filter(|_| revision < self.released) {
+        if revision < self.released {
+            self.blocking(work)
+        } else {
+            work()
+        }
+    }
+
+    /// Runs slow `work` without stalling the other tasks of this thread.
+    pub(crate) fn blocking<T>(&self, work: impl FnOnce() -> T) -> T {
+        match self.paging() {
             Some(paging) => paging.block_on(work),
             None => work(),
         }

@@ -121,6 +121,10 @@ impl PagingBudget {
         self.blocks_read.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn is_eager(&self) -> bool {
+        self.eager_bytes.is_some()
+    }
+
     pub(crate) fn note_block_read(&self) {
         self.blocks_read.fetch_add(1, Ordering::Relaxed);
     }

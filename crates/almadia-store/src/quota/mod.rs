@@ -9,7 +9,8 @@ mod preview;
 #[cfg(test)]
 mod tests;
 
-use crate::index::UsageChange;
+use crate::bounds::{KeyBounds, prefix_end};
+use crate::index::{Index, RangeTombstone, UsageChange};
 use crate::outcome::Refusal;
 use crate::table::{MetadataTable, TableError};
 use crate::view::View;
@@ -129,6 +130,19 @@ impl QuotaTable {
         }
     }
 
+    /// Releases the usage of the keys that `tombstone` is about to delete from `index`.
+    pub(crate) fn account_range_tombstone(&mut self, tombstone: &RangeTombstone, index: &Index) {
+        let first_key = tombstone.first().key();
+        let up_to = |key: &[u8]| self.rules.partition_point(|rule| rule.quota.prefix[..] <= *key);
+        for at in covering(&self.rules, first_key).chain(up_to(first_key)..up_to(tombstone.last_key())) {
+            let prefix = &self.rules[at].quota.prefix;
+            let ranks = tombstone.ranks(KeyBounds::new(prefix, &prefix_end(prefix)));
+            let used = &mut self.used[at];
+            used.keys -= ranks.end - ranks.start;
+            used.bytes -= index.live_bytes_of(tombstone, ranks);
+        }
+    }
+
     fn status(&self, at: usize) -> QuotaStatus<'_> {
         QuotaStatus {
             quota: &self.rules[at].quota,
@@ -169,6 +183,7 @@ pub(crate) fn set(state: &mut View, quota: &Quota) -> Result<(), Refusal> {
     let mut quota = quota.clone();
     // A slice would keep the whole buffer of its log entry in memory.
     quota.prefix = Bytes::copy_from_slice(&quota.prefix);
+    state.expand_within(KeyBounds::new(&quota.prefix, &prefix_end(&quota.prefix)));
     let usage = state.index.usage(&quota.prefix);
     let is_exceeded = quota.bytes.is_some_and(|limit| usage.live_bytes > limit);
     let has_allowance = state.cluster_version() >= ClusterVersion::QUOTA_ALLOWANCE;

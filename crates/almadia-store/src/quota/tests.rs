@@ -77,7 +77,10 @@ fn restored(state: &View) -> View {
         revision: state.revision,
         compacted: state.compacted,
         sections: state.sections(),
-        records: state.recent_after(Revision(0)).cloned().collect(),
+        records: state
+            .recent_after(Revision(0))
+            .map(std::borrow::Cow::into_owned)
+            .collect(),
     };
     restore(saved).unwrap()
 }

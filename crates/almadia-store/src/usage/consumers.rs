@@ -28,7 +28,7 @@ type Sample<'a> = (&'a [u8], u64);
 impl View {
     /// Finds the largest and the fastest-growing prefix. Takes a few milliseconds regardless of the store's size.
     pub fn space_consumers(&self) -> SpaceConsumers {
-        let total = self.usage(&[]).bytes();
+        let total = self.index.usage(&[]).bytes();
         let offsets = (0..SIZE_SAMPLES).map(|number| (2 * number + 1) * total / (2 * SIZE_SAMPLES));
         let keys: Vec<Vec<u8>> = offsets.filter_map(|at| self.index.key_at_byte(at)).collect();
         let (largest, _) = dominant(keys.iter().map(|key| (&key[..], 1)).collect());
@@ -41,7 +41,7 @@ impl View {
         let written = weight(&recent);
         let (growing, growth) = dominant(recent);
         SpaceConsumers {
-            largest: describe(largest, self.usage(largest).bytes(), total, "the store"),
+            largest: describe(largest, self.index.usage(largest).bytes(), total, "the store"),
             fastest_growing: describe(growing, growth, written, "recent writes"),
         }
     }

@@ -56,7 +56,9 @@ impl View {
             largest: BTreeMap::new(),
             count: 0,
         };
-        self.index.visit_usage(query.prefix, &mut groups);
+        self.with_expanded(query.prefix)
+            .index
+            .visit_usage(query.prefix, &mut groups);
         while !groups.open.is_empty() {
             groups.close();
         }

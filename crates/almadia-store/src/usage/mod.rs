@@ -34,9 +34,10 @@ impl Usage {
 }
 
 impl View {
-    /// The usage of the keys that start with `prefix`. The cost does not depend on their number.
+    /// The usage of the keys that start with `prefix`. The cost does not depend on their number, unless a
+    /// [pending deletion](View::deletion_pending) includes them.
     pub fn usage(&self, prefix: &[u8]) -> Usage {
-        self.index.usage(prefix)
+        self.with_expanded(prefix).index.usage(prefix)
     }
 
     /// The length of a key and its value, or `None` if the key does not exist. An evicted value is not loaded.

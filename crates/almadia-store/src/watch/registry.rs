@@ -8,7 +8,9 @@ use super::event::{EVENT_OVERHEAD_BYTES, Event, EventBatch, previous};
 use super::inbox::Inbox;
 use super::key_range::KeyRange;
 use super::ranges::WatchRangeIndex;
-use crate::record::Record;
+use crate::index::RangeTombstone;
+use crate::record::{Record, end_of};
+use crate::revision_log::LogItem;
 use crate::view::View;
 use almadia_command::Revision;
 use almadia_command::planted::{Bug, planted};
@@ -25,6 +27,9 @@ const TURN_BYTES_MAX: usize = 512 * 1024;
 /// group that is over the normal per-round limit then gets no batch, and its watchers stream the revision from the log.
 const TURN_EVENTS_MAX: usize = if cfg!(test) { 4 } else { 64 * 1024 };
 const GROUP_EVENTS_MAX: usize = if cfg!(test) { 3 } else { 2 * TURN_RECORDS_MAX };
+
+/// Maximum size of the events that a dispatch round creates from a range tombstone.
+const DELETION_BYTES_MAX: u64 = if cfg!(test) { 200 } else { 4 << 20 };
 
 /// The live watchers.
 #[derive(Debug, Default)]
@@ -196,17 +201,54 @@ impl WatcherRegistry {
     /// Matches the next complete revisions against the watched ranges. Returns the last revision processed.
     fn gather(&mut self, view: &View, touched: &mut Vec<usize>) -> Revision {
         let (mut current, mut records, mut bytes) = (self.dispatched, 0, 0);
-        for record in view.recent_after(self.dispatched) {
-            let revision = record.mod_revision();
+        for item in view.log_items_from(end_of(self.dispatched)) {
+            let (first, count) = match item {
+                LogItem::Record(record) => (record, 1),
+                LogItem::RangeTombstone(tombstone) => (tombstone.first(), tombstone.len() as usize),
+            };
+            let revision = first.mod_revision();
             if revision > current && (records >= TURN_RECORDS_MAX || bytes >= TURN_BYTES_MAX) {
                 return current;
             }
             current = revision;
-            records += 1;
-            bytes += record.encoded().len();
-            self.gather_one(view, record, touched);
+            records += count;
+            bytes += first.encoded().len();
+            match item {
+                LogItem::Record(record) => self.gather_one(view, record, touched),
+                LogItem::RangeTombstone(tombstone) => self.gather_deletion(view, tombstone, touched),
+            }
         }
         view.revision
+    }
+
+    /// Matches a range tombstone without visiting the keys that nobody watches. A group with too many events reads them
+    /// from the history instead.
+    fn gather_deletion(&mut self, view: &View, tombstone: &RangeTombstone, touched: &mut Vec<usize>) {
+        let mut matches = Vec::new();
+        self.ranges.each(&mut |range, number| {
+            let ranks = tombstone.ranks(range.bounds());
+            matches.extend((!ranks.is_empty()).then_some((ranks, number)));
+        });
+        // Narrow ranges come first, because their watchers would gain least from reading the whole revision.
+        matches.sort_by_key(|(ranks, _)| ranks.end - ranks.start);
+        let (mut records, mut bytes) = (BTreeMap::new(), 0);
+        for (ranks, number) in matches {
+            let fits = bytes <= DELETION_BYTES_MAX
+                && ranks.end - ranks.start <= GROUP_EVENTS_MAX as u64
+                && tombstone.records(ranks).all(|record| {
+                    bytes += record.memory_bytes();
+                    records.insert(record.sub(), record);
+                    bytes <= DELETION_BYTES_MAX
+                });
+            let group = &mut self.groups[number];
+            if !fits && !group.has_overflowed {
+                touched.extend(group.gathered.is_empty().then_some(number));
+                (group.has_overflowed, group.gathered) = (true, Vec::new());
+            }
+        }
+        for record in records.values() {
+            self.gather_one(view, record, touched);
+        }
     }
 
     fn gather_one(&mut self, view: &View, record: &Record, touched: &mut Vec<usize>) {

@@ -120,7 +120,8 @@ struct WatchFixture {
 
 impl WatchFixture {
     fn new() -> Self {
-        let store = Store::empty();
+        let mut store = Store::empty();
+        store.enable_range_tombstones();
         let hub = store.watches();
         Self {
             store,

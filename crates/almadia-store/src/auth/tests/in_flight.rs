@@ -50,6 +50,24 @@ fn command_with_stale_auth_revision_is_rejected() {
     apply_now(&mut state, "ann", put("a", 0)).unwrap();
 }
 
+/// Members detach the keys of a range tombstone from their leases at different times.
+#[test]
+fn deleted_keys_do_not_protect_their_lease() {
+    for (end, expected) in [
+        ("z", Err(Refusal::Auth(AuthRefusal::PermissionDenied))),
+        ("zz", Ok(())),
+    ] {
+        let mut state = with_ann();
+        state.itemized_keys_max = Some(1);
+        let deletion = Kind::DeleteRange(crate::usage::tests::delete("x", end));
+        for kind in [lease_grant(1), put("x", 1), put("y", 1), put("z", 1), deletion] {
+            force(&mut state, kind).unwrap();
+        }
+        assert!(state.deletion_pending());
+        assert_eq!(apply_now(&mut state, "ann", put("a", 1)).map(drop), expected);
+    }
+}
+
 /// Covers deleting the user, revoking a role, and disabling or enabling auth.
 #[test]
 fn authorization_uses_user_state_at_apply_time() {

@@ -1,11 +1,11 @@
 //! Tests memory budget enforcement and the I/O cost of reading evicted records.
 
 use crate::disk::common::{TERM, compact, delete, delete_all, noise, put};
-use almadia_command::{Command, Kind, LeaseGrant, LeaseRevoke, LogIndex, Put, Range, Revision};
+use almadia_command::{Command, LogIndex, Range, Revision};
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::{DiskStore, Options};
 use almadia_store::watch::{Delivery, EventCursor, KeyRange, Watch, WatchNotification, Watches};
-use almadia_store::{Memory, PagingBudget, Refusal, Store, View};
+use almadia_store::{PagingBudget, Refusal, Store, View};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -487,51 +487,6 @@ fn idle_watchers_drop_and_reload_buffered_events() {
     );
     drop(cursors);
     assert_eq!(paged.store.watches().parked_bytes(), 0);
-}
-
-/// A revocation cannot be rejected or split, so each key must cost little more than its tombstone.
-#[test]
-fn revoking_a_large_lease_adds_no_history_to_the_index() {
-    revoke_large_lease(BUDGET_BYTES / 8, 20);
-}
-
-/// If most values are in memory, they are evicted before the revocation.
-#[test]
-fn revoking_a_large_lease_evicts_its_values() {
-    let (before, after) = revoke_large_lease(BUDGET_BYTES, 40);
-    assert!(before.record_bytes > BUDGET_BYTES / 3, "{before:?}");
-    assert!(after.record_bytes < before.record_bytes, "{before:?}, {after:?}");
-}
-
-/// Checks how much the index grows for each key. Returns the memory before and right after the revocation.
-fn revoke_large_lease(budget_bytes: u64, key_bytes_max: u64) -> (Memory, Memory) {
-    const KEYS: u64 = 3000;
-    let mut paged = PagedStore::open(MemDisk::new(), budget_bytes);
-    paged.apply(&Kind::LeaseGrant(LeaseGrant { id: 1, ttl: 60 }).into());
-    for number in 0..KEYS {
-        let put = Put {
-            key: key(number).into(),
-            value: noise(number, 100).into(),
-            lease: 1,
-            ..Put::default()
-        };
-        paged.apply(&Kind::Put(put).into());
-    }
-    let before = paged.view();
-    let revoke = Kind::LeaseRevoke(LeaseRevoke {
-        id: 1,
-        ..LeaseRevoke::default()
-    });
-    let index = LogIndex(before.applied().0.0 + 1);
-    assert!(paged.store.apply_unheard(index, TERM, &revoke.into()));
-    let after = paged.store.publish().memory();
-    let added_bytes = after.index_bytes.saturating_sub(before.memory().index_bytes);
-    assert!(added_bytes < KEYS * key_bytes_max, "{added_bytes}");
-    paged.apply(&put("/", b"evicts the tombstones"));
-    let at = |view: &View, revision| view.range(&Range { revision, ..all() }).unwrap().records;
-    assert_eq!(at(&paged.view(), before.revision().0), at(&before, 0));
-    assert_eq!(at(&paged.view(), 0), []);
-    (before.memory(), after)
 }
 
 /// Installing a snapshot holds two indexes in memory, but the values of only one state.

@@ -103,6 +103,13 @@ fn kept_records(view: &View) -> Vec<Record> {
 
 /// Compares the rest of a view with the model. `records` contains every record ever written.
 fn check_view(view: &View, model: &ReferenceStore, records: &[Record], reads: &ReadRequests) {
+    check_records(view, model, records, reads);
+    check_sizes(view.sizes(), model, records, view.compaction_pending());
+    check_leases(view, model);
+}
+
+/// Compares the part of a view that never lags behind a range tombstone.
+fn check_records(view: &View, model: &ReferenceStore, records: &[Record], reads: &ReadRequests) {
     check_reads(view, model, reads);
     for pair in records.windows(2) {
         let (before, after) = (pair[0].position(), pair[1].position());
@@ -127,8 +134,6 @@ fn check_view(view: &View, model: &ReferenceStore, records: &[Record], reads: &R
         kept_records(view),
         records.iter().filter(is_kept).cloned().collect::<Vec<_>>()
     );
-    check_sizes(view.sizes(), model, records, view.compaction_pending());
-    check_leases(view, model);
 }
 
 /// Compares the leases, their checkpoints and their attached keys with the model.

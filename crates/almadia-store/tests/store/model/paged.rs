@@ -153,9 +153,12 @@ proptest! {
 
     /// Eviction affects no outcome or read. Corruption causes an error, never a wrong response, and repair is lossless.
     #[test]
-    fn eviction_does_not_affect_results(steps in steps(), chores in vec(chore(), 60), reads in reads()) {
+    fn eviction_does_not_affect_results(steps in steps(), chores in vec(chore(), 60), reads in reads(), defers in any::<bool>()) {
         let (mut member, mut model, mut kept) = (Member::open(MemDisk::new(), Vec::new()), ReferenceStore::new(), Vec::new());
         for ((step, chore), index) in steps.iter().zip(chores).zip(1..) {
+            if defers {
+                member.store.enable_range_tombstones();
+            }
             prop_assert_eq!(member.apply(LogIndex(index), &step.command), model.apply(&step.command));
             member = member.after(chore);
             member.store.compact_slice(step.slice);
@@ -171,9 +174,10 @@ proptest! {
             }
         }
         member.repair();
-        check_view(&member.store.publish(), &model, &member.records, &reads);
+        let check = if defers { check_records } else { check_view };
+        check(&member.store.publish(), &model, &member.records, &reads);
         for (view, model, made) in &kept {
-            check_view(view, model, &member.records[..*made], &reads);
+            check(view, model, &member.records[..*made], &reads);
         }
         let mut member = member.after(MaintenanceAction::Restart);
         let view = member.store.publish();
