@@ -42,6 +42,8 @@ class SyncDelay:
         self.delayed_count = 0
         # Syncs return EIO after their delay.
         self.fails = False
+        # If set, syncs outside this directory are unaffected.
+        self.directory: Path | None = None
         self.wrapper = [sys.executable, "-B", __file__, str(address)]
         self._server = socket.create_server(str(address), family=socket.AF_UNIX)
         threading.Thread(target=self._accept, daemon=True).start()
@@ -67,13 +69,28 @@ class SyncDelay:
                 with contextlib.suppress(FileNotFoundError):
                     notification = bytearray(NOTIF_BYTES)
                     fcntl.ioctl(listener, IOCTL_NOTIF_RECV, notification)
+                    if not self._affects(notification):
+                        respond(listener, bytes(notification[:8]), fails=False)
+                        continue
                     held.append((time.monotonic(), bytes(notification[:8])))
                     self.delayed_count += self.seconds > 0 or self.fails
             while held and held[0][0] + self.seconds <= time.monotonic():
-                error, flags = (-errno.EIO, 0) if self.fails else (0, RESPONSE_CONTINUE)
-                response = held.pop(0)[1] + struct.pack("qiI", 0, error, flags)
-                with contextlib.suppress(FileNotFoundError):
-                    fcntl.ioctl(listener, IOCTL_NOTIF_SEND, bytearray(response))
+                respond(listener, held.pop(0)[1], self.fails)
+
+    def _affects(self, notification: bytearray) -> bool:
+        if not (directory := self.directory):
+            return True
+        # The fields pid and data.args[0] of struct seccomp_notif.
+        thread, descriptor = struct.unpack_from("8xI20xQ", notification)
+        with contextlib.suppress(OSError):
+            return Path(f"/proc/{thread}/fd/{descriptor}").readlink().is_relative_to(directory)
+        return False
+
+
+def respond(listener: int, notification_id: bytes, fails: bool) -> None:
+    error, flags = (-errno.EIO, 0) if fails else (0, RESPONSE_CONTINUE)
+    with contextlib.suppress(FileNotFoundError):
+        fcntl.ioctl(listener, IOCTL_NOTIF_SEND, bytearray(notification_id + struct.pack("qiI", 0, error, flags)))
 
 
 def install_filter() -> int:

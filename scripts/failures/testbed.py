@@ -170,7 +170,11 @@ def probe_keys(member: Member) -> dict[bytes, bytes]:
 
 def fill_volume(member: Member) -> Path:
     """Takes all free space of a member's volume, and returns the file that holds it."""
-    filler = member.data_dir.parent / "filler"
+    return fill_directory(member.data_dir.parent)
+
+
+def fill_directory(directory: Path) -> Path:
+    filler = directory / "filler"
     with contextlib.suppress(OSError), filler.open("ab", buffering=0) as file:
         while True:
             file.write(bytes(MIB))
