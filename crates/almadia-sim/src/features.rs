@@ -27,12 +27,13 @@ impl RunFeatures {
         }
     }
 
-    /// Returns the features of a seed. Scenario seeds have none, so that their timelines depend only on the script.
+    /// Returns the features of a seed. Scenarios and amplifying histories have none, so that only their steps matter.
     pub(crate) fn of(seed: u64) -> Self {
         let mut scenarios = ALL
             .iter()
             .filter_map(|(name, text)| Scenario::parse(name, text).ok());
-        if scenarios.any(|scenario| scenario.plan.seed == seed) {
+        if crate::amplification::SEEDS.contains(&seed) || scenarios.any(|scenario| scenario.plan.seed == seed)
+        {
             return Self::default();
         }
         let mut rng = SeededRng::new(seed, "features");

@@ -7,6 +7,7 @@
 // The future of a simulated client contains those of the API layer, the member and openraft.
 #![recursion_limit = "256"]
 
+mod amplification;
 pub mod checks;
 pub mod clients;
 pub mod faults;

@@ -3,6 +3,7 @@
 //! To check liveness, the faults stop at the end and the cluster must recover: it has a leader, all members have
 //! applied the same entries, and every member serves requests.
 
+use crate::amplification;
 use crate::checks::cluster::{Failure, Observer};
 use crate::checks::{LeaseBounds, check_all};
 use crate::clients::{Clients, WorkloadConfig};
@@ -75,6 +76,9 @@ pub struct Plan {
 impl Plan {
     /// Generates the plan for a seed.
     pub fn draw(seed: u64, until_ms: u64) -> Self {
+        if amplification::SEEDS.contains(&seed) {
+            return amplification::draw_plan(seed, until_ms);
+        }
         if SETS.contains(&(seed % ROUND)) {
             return Self::draw_for_set(seed, until_ms);
         }
@@ -224,7 +228,10 @@ pub fn is_same_again(plan: &Plan, report: &Report) -> Result<(), String> {
 }
 
 fn run_into(plan: &Plan, trace: Trace) -> Report {
-    watchdog::watch(plan, || simulate(plan, trace))
+    watchdog::watch(plan, || match amplification::SEEDS.contains(&plan.seed) {
+        true => amplification::simulate(plan, trace),
+        false => simulate(plan, trace),
+    })
 }
 
 fn simulate(plan: &Plan, trace: Trace) -> Report {

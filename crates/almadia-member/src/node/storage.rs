@@ -40,6 +40,9 @@ pub trait StorageDriver: Send + Sync {
         None
     }
 
+    /// Receives the store before the log is replayed, so that a simulator can observe the replay. Called once.
+    fn observe_store(&self, _store: &Store) {}
+
     /// Starts the WAL writer, which runs until the log is closed.
     ///
     /// # Errors
@@ -102,6 +105,7 @@ pub(super) fn open(
     if let Some(recovery) = recovery {
         recovery.run(&**disk, &wal, &mut writer, &store.views().load())?;
     }
+    driver.observe_store(&store);
     let keeper = driver.drive_store(keeper).map_err(NodeError::Threads)?;
     driver.drive_log(&wal, writer).map_err(NodeError::Threads)?;
     Ok((wal, store, keeper))

@@ -145,6 +145,10 @@ pub struct Host {
     pub flags: Flags,
     /// The current disk, which is replaced when the machine is wiped.
     pub disk: MemDisk,
+    /// The volume of `--wal-dir`, if there is one.
+    pub(crate) wal_disk: Option<MemDisk>,
+    /// `--memory-budget-bytes`.
+    pub(crate) budget_bytes: Option<u64>,
     /// Current power state.
     pub power: PowerState,
     /// Time until which the process is paused.
@@ -238,6 +242,8 @@ impl Host {
             rng: SeededRng::new(seed, &format!("host {}", flags.host)),
             flags,
             disk: MemDisk::new(),
+            wal_disk: None,
+            budget_bytes: None,
             power: PowerState::On { start_ms: 0 },
             paused_until_ms: 0,
             clock_ppm: 0,
@@ -415,6 +421,8 @@ impl Host {
         let stop = watch::Sender::new(false);
         let holds_version = now_ms < version_hold::released_at_ms(self.seed);
         let surroundings = ProcessEnvironment {
+            wal_disk: self.wal_disk.clone(),
+            budget_bytes: self.budget_bytes,
             features: self.features,
             is_replica: self.is_replica,
             load: self.load.clone(),
@@ -520,6 +528,9 @@ impl Host {
     pub fn lose_power(&mut self, net: &Net, loss: PowerLossMode) {
         self.end_life(net, true);
         self.disk.power_loss(loss);
+        if let Some(disk) = &self.wal_disk {
+            disk.power_loss(loss);
+        }
         self.dies_inside = None;
     }
 

@@ -10,14 +10,14 @@ use crate::features::{RunFeatures, SHORT_CHECKPOINT_BYTES};
 use crate::rng::SeededRng;
 use almadia_command::{ClusterVersion, GroupId};
 use almadia_consensus::{ApplyPace, StorageHandle};
-use almadia_disk::MemDisk;
+use almadia_disk::{Disk, MemDisk, SplitDisk};
 use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::node::{
     Node, NodeError, NodeOptions, PeerIdentity, Random, StopReason, StorageDriver, TargetSize, WalExitFuture,
 };
 use almadia_member::{Limits, Member, Settings, WallClock};
-use almadia_store::PagingBudget;
 use almadia_store::disk::DiskStore;
+use almadia_store::{PagingBudget, Store};
 use almadia_wal::{Options, Wal, Writer};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -60,6 +60,9 @@ pub struct Flags {
 /// The environment of a process, in addition to its [`Flags`].
 #[derive(Default)]
 pub(super) struct ProcessEnvironment {
+    pub(super) wal_disk: Option<MemDisk>,
+    /// `--memory-budget-bytes`. It overrides [`Flags::recent_bytes`], and selects the production store options.
+    pub(super) budget_bytes: Option<u64>,
     pub(super) features: RunFeatures,
     pub(super) is_replica: bool,
     pub(super) load: ProcessLoad,
@@ -166,8 +169,8 @@ async fn start(
         },
         ..NodeOptions::new(flags.group, flags.name)
     };
-    let mut opened =
-        Node::open(options, Arc::new(disk), random.clone())?.with_read_replica(surroundings.is_replica);
+    let mut opened = Node::open(options, mount(disk, surroundings.wal_disk), random.clone())?
+        .with_read_replica(surroundings.is_replica);
     if let Some(wall_clock) = surroundings.wall_clock {
         opened = opened.with_wall_clock(wall_clock);
     }
@@ -191,6 +194,7 @@ async fn start(
     let machine = SimStorageDriver {
         load: surroundings.load,
         has_short_log: surroundings.features.has_stress,
+        budget_bytes: surroundings.budget_bytes,
         recent_bytes: flags.recent_bytes,
         signs: Arc::clone(signs),
         random,
@@ -200,6 +204,13 @@ async fn start(
         .set_leader_priority(surroundings.features.leader_priority(flags.host));
     look(signs).member = Some(node.member().clone());
     Ok(node)
+}
+
+fn mount(data: MemDisk, wal: Option<MemDisk>) -> Arc<dyn Disk> {
+    match wal {
+        Some(wal) => Arc::new(SplitDisk::new(Arc::new(data), Arc::new(wal))),
+        None => Arc::new(data),
+    }
 }
 
 /// Returns the WAL options for simulated members.
@@ -216,6 +227,7 @@ pub(crate) fn log_options(life: Box<dyn FnMut() -> u64 + Send>) -> Options {
 struct SimStorageDriver {
     load: ProcessLoad,
     has_short_log: bool,
+    budget_bytes: Option<u64>,
     recent_bytes: Option<u64>,
     signs: SharedProcessState,
     random: Random,
@@ -227,6 +239,12 @@ impl StorageDriver for SimStorageDriver {
     }
 
     fn store_options(&self) -> almadia_store::disk::Options {
+        if self.budget_bytes.is_some() {
+            return almadia_store::disk::Options {
+                load_threads: 1,
+                ..Default::default()
+            };
+        }
         almadia_store::disk::Options {
             block_bytes: BLOCK_BYTES,
             ..almadia_store::disk::Options::deterministic()
@@ -234,10 +252,14 @@ impl StorageDriver for SimStorageDriver {
     }
 
     fn paging(&self) -> Option<Arc<PagingBudget>> {
-        Some(
-            self.recent_bytes
-                .map_or_else(|| PagingBudget::new(u64::MAX, |work| work()), PagingBudget::eager),
-        )
+        Some(match (self.budget_bytes, self.recent_bytes) {
+            (None, Some(bytes)) => PagingBudget::eager(bytes),
+            (bytes, _) => PagingBudget::new(bytes.unwrap_or(u64::MAX), |work| work()),
+        })
+    }
+
+    fn observe_store(&self, store: &Store) {
+        self.load.state().views = self.budget_bytes.map(|_| store.views());
     }
 
     fn checkpoint_bytes(&self) -> Option<u64> {

@@ -2,6 +2,7 @@
 
 use almadia_consensus::{ApplyPace, ApplyThread};
 use almadia_member::MemoryBudget;
+use almadia_store::ViewHandle;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -34,6 +35,21 @@ pub(crate) struct LoadState {
     /// The longest time for which one entry has occupied the Raft thread.
     pub(crate) raft_time_max: Duration,
     unspent: Duration,
+    /// The store's views, if its memory is measured.
+    pub(super) views: Option<ViewHandle>,
+    store_bytes_max: u64,
+}
+
+impl LoadState {
+    /// Measures the store's memory, and returns the highest value since the process started.
+    pub(crate) fn measure_store(&mut self) -> u64 {
+        if let Some(views) = &self.views {
+            let memory = views.load().memory();
+            let bytes = memory.index_bytes + memory.record_bytes + memory.cache_bytes;
+            self.store_bytes_max = self.store_bytes_max.max(bytes);
+        }
+        self.store_bytes_max
+    }
 }
 
 impl ProcessLoad {
@@ -72,6 +88,8 @@ impl ProcessLoad {
         }
         let due = {
             let mut state = self.state();
+            // A whole replay may fit between two steps.
+            state.measure_store();
             if thread == ApplyThread::Raft {
                 state.raft_time_max = state.raft_time_max.max(time);
             }

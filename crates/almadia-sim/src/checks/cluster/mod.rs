@@ -402,6 +402,11 @@ impl Observer {
         }
     }
 
+    /// Checks that the committed log contains every acknowledged write.
+    pub(crate) fn check_acknowledged(&self, recorded: &RunRecording) -> Result<(), String> {
+        acknowledged::check(recorded, &self.committed, &self.slots, &self.reference)
+    }
+
     /// Returns the longest time for which a healthy majority had no leader.
     pub fn leaderless_ms_max(&self) -> u64 {
         self.availability.leaderless_ms_max

@@ -91,7 +91,7 @@ impl Reference {
     }
 
     /// The committed state.
-    pub(super) fn view(&self) -> Arc<View> {
+    pub(crate) fn view(&self) -> Arc<View> {
         self.store.views().load()
     }
 
