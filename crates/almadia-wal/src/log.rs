@@ -53,6 +53,8 @@ pub(crate) struct LogState {
     pub next_spare: u64,
     /// Size of the next preallocated segment.
     pub spare_bytes: u64,
+    /// See [`crate::Wal::leave_free`].
+    pub reserved_bytes: u64,
     /// Pending requests. The caller bounds the queue: consensus stops appending while 16 MiB are unsynced
     /// (`SyncMonitor`), even while the writer waits for disk space. Every queued entry is also in the tail.
     pub queue: Vec<WriteRequest>,
@@ -79,6 +81,7 @@ impl LogState {
             spares,
             next_spare,
             spare_bytes,
+            reserved_bytes: 0,
             queue: Vec::new(),
             is_writer_waiting: false,
             is_writer_idle: false,

@@ -128,7 +128,7 @@ impl PositionIndex {
         self.last = self.last.min(keep.max(self.purged));
     }
 
-    fn purge(&mut self, upto: LogIndex) {
+    pub(crate) fn purge(&mut self, upto: LogIndex) {
         self.purged = self.purged.max(upto);
         self.last = self.last.max(upto);
         while self.runs.front().is_some_and(|run| run.last <= self.purged) {

@@ -5,9 +5,10 @@
 use std::io::ErrorKind;
 use std::sync::{Arc, PoisonError};
 
-use almadia_disk::{Disk, DiskError};
+use almadia_disk::DiskError;
 
 use crate::WalError;
+use crate::log::SharedLog;
 use crate::segment::{self, DIRECTORY, PreallocatedSegment};
 use crate::wal::Wal;
 
@@ -94,6 +95,12 @@ impl Wal {
         Ok(true)
     }
 
+    /// Keeps the log from growing into the last `bytes` of its volume, provided that a purge can supply its next file.
+    /// The log could otherwise take the space of the checkpoint that must precede that purge.
+    pub fn leave_free(&self, bytes: u64) {
+        self.shared.lock().reserved_bytes = bytes;
+    }
+
     /// The number of spares that are ready for the writer.
     pub fn spares_ready(&self) -> usize {
         self.shared.lock().spares.len()
@@ -108,6 +115,11 @@ impl Wal {
     /// Removes the oldest segment if it is obsolete. Each removal is synced before the next, so that a crash cannot
     /// leave a gap in the sequence numbers.
     fn retire_oldest(&self, kept_max: usize, result: &mut SegmentPool) -> Result<bool, WalError> {
+        let free_bytes = self
+            .shared
+            .disk
+            .wal_space()
+            .map_or(u64::MAX, |space| space.free_bytes);
         let (oldest, spare_name) = {
             let mut state = self.shared.lock();
             state.check()?;
@@ -117,7 +129,10 @@ impl Wal {
             if state.segments.len() < 2 || !state.positions.is_obsolete(oldest.sequence) {
                 return Ok(false);
             }
-            let is_wanted = state.spares.len() < kept_max && oldest.bytes == state.spare_bytes;
+            // On a full volume, a spare of another size is better than one that cannot be created.
+            let is_needed = state.spares.len() < self.shared.spares_min
+                && free_bytes < state.spare_bytes + state.reserved_bytes;
+            let is_wanted = is_needed || state.spares.len() < kept_max && oldest.bytes == state.spare_bytes;
             let spare_name = is_wanted.then(|| segment::spare_name(state.next_spare));
             state.next_spare += u64::from(is_wanted);
             (oldest, spare_name)
@@ -160,7 +175,7 @@ impl Wal {
             state.next_spare += 1;
             (name, state.spare_bytes)
         };
-        check_space(&*self.shared.disk, &name, bytes)?;
+        check_space(&self.shared, &name, bytes)?;
         let spare = segment::make_spare(&*self.shared.disk, name, bytes)?;
         self.shared.lock().spares.push_back(spare);
         result.made += 1;
@@ -170,9 +185,14 @@ impl Wal {
 
 /// Checks the free space before allocating. Repeated doomed attempts would consume the space that a checkpoint needs to
 /// free more. Succeeds if the disk cannot report its free space.
-pub(crate) fn check_space(disk: &dyn Disk, name: &str, bytes: u64) -> Result<(), DiskError> {
-    match disk.wal_space() {
-        Ok(space) if space.free_bytes < bytes => Err(DiskError {
+pub(crate) fn check_space(shared: &SharedLog, name: &str, bytes: u64) -> Result<(), DiskError> {
+    let state = shared.lock();
+    let can_recycle =
+        state.segments.len() + state.spares.len() > shared.spares_min.max(1) && bytes <= state.spare_bytes;
+    let reserved_bytes = if can_recycle { state.reserved_bytes } else { 0 };
+    drop(state);
+    match shared.disk.wal_space() {
+        Ok(space) if space.free_bytes < bytes + reserved_bytes => Err(DiskError {
             action: "allocate",
             name: name.to_owned(),
             cause: ErrorKind::StorageFull.into(),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use almadia_disk::{Disk, DiskError};
 
 use crate::commit_file::CommitFile;
-use crate::format::{ENTRY_HEADER_BYTES, FrameBuilder, HEADER_BYTES, SegmentHeader, padded};
+use crate::format::{BLOCK_BYTES, ENTRY_HEADER_BYTES, FrameBuilder, HEADER_BYTES, SegmentHeader, padded};
 use crate::log::{SharedLog, WriteRequest};
 use crate::options::GroupStats;
 use crate::positions::{FramePosition, PositionChange};
@@ -280,14 +280,12 @@ impl Writer {
         self.group.waiting.extend(done);
     }
 
-    /// Writes the group's frame. Returns false, changing nothing, if there is no space for a required new segment.
+    /// Writes the group's frame. Returns false if there is no space for a required new segment.
     fn write(&mut self) -> Result<bool, DiskError> {
         let frame_bytes = padded(self.group.frame.len());
-        if self.offset + frame_bytes as u64 > self.current.bytes {
-            let Some(spare) = self.take_spare(HEADER_BYTES + frame_bytes as u64)? else {
-                return Ok(false);
-            };
-            self.rotate(spare)?;
+        if !self.make_space(frame_bytes as u64)? {
+            self.write_purge_early()?;
+            return Ok(false);
         }
         let crc = self.group.frame.seal(self.current.salt, self.offset);
         self.current
@@ -302,6 +300,60 @@ impl Writer {
         (self.offset, self.crc, self.metadata) =
             (self.offset + u64::from(frame_bytes), crc, self.group.metadata);
         Ok(true)
+    }
+
+    /// Switches to a new segment if a frame needs one. Returns false if the disk is full.
+    fn make_space(&mut self, frame_bytes: u64) -> Result<bool, DiskError> {
+        let end = self.offset + frame_bytes;
+        if end < self.current.bytes {
+            return Ok(true);
+        }
+        // The last block is kept for an early purge, unless a next segment is certain.
+        let Some(spare) = self.take_spare(HEADER_BYTES + frame_bytes)? else {
+            return Ok(false);
+        };
+        match end == self.current.bytes {
+            true => self.shared.lock().spares.push_front(spare),
+            false => self.rotate(spare)?,
+        }
+        Ok(true)
+    }
+
+    /// Writes and syncs a queued purge before the group that waits for space, if that frees a segment for the group.
+    fn write_purge_early(&mut self) -> Result<(), DiskError> {
+        let has_space = self.offset + BLOCK_BYTES as u64 <= self.current.bytes;
+        let Some(upto) = self.early_purge().filter(|_| has_space) else {
+            return Ok(());
+        };
+        let mut frame = FrameBuilder::new();
+        frame.clear();
+        frame.purge(upto);
+        self.crc = frame.seal(self.current.salt, self.offset);
+        self.current.file.write_at(self.offset, frame.bytes())?;
+        self.current.file.sync_data()?;
+        self.offset += frame.bytes().len() as u64;
+        self.metadata.purge(upto);
+        self.group.metadata.purge(upto);
+        self.shared.lock().positions.purge(upto.index);
+        Ok(())
+    }
+
+    /// Returns the part of the queued purges that concerns synced entries, if it makes the oldest segment obsolete.
+    fn early_purge(&self) -> Option<LogId> {
+        let state = self.shared.lock();
+        let requested = state.metadata.purged?;
+        let upto = match self.metadata.last? {
+            last if requested.index <= last.index => requested,
+            last if requested.term == last.term => last,
+            // After a snapshot, the last entries may conflict with the leader's.
+            _ => self.metadata.committed?,
+        };
+        let oldest = state.segments.front()?.sequence;
+        let first_kept = state.positions.find(upto.index.next());
+        let frees_segment = !state.positions.is_obsolete(oldest)
+            && first_kept.map_or(self.current.sequence, |run| run.sequence) > oldest;
+        let is_synced = upto.index > self.metadata.purged_index() && upto.index <= state.synced_index();
+        (frees_segment && is_synced).then_some(upto)
     }
 
     /// Switches to a new segment. All frames in the old one are already synced.
@@ -352,7 +404,7 @@ impl Writer {
         state.next_spare += 1;
         drop(state);
         let disk = &*self.shared.disk;
-        check_space(disk, &name, bytes)?;
+        check_space(&self.shared, &name, bytes)?;
         segment::make_spare(disk, name, bytes)
     }
 
@@ -472,10 +524,7 @@ impl WriteGroup {
                 }
             }
             WriteRequest::Purge(upto) => {
-                assert!(
-                    upto.index > self.metadata.purged_index(),
-                    "purges are queued in order"
-                );
+                // This has no effect if the purge was already written early.
                 self.metadata.purge(*upto);
                 self.effects.push(PositionChange::Purge(*upto));
                 self.frame.purge(*upto);

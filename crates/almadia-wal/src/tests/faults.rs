@@ -240,6 +240,38 @@ fn writer_waits_for_free_space() {
     assert_eq!(log.recovered.vote, Some(vote(2, 1)));
 }
 
+/// A purge that is queued after blocked entries still frees their space, and every state in between can be opened.
+#[test]
+fn purge_unblocks_writer_on_full_disk() {
+    for purged in [7, 19, 20, 21, 23] {
+        let disk = MemDisk::new();
+        let mut log = open(&disk).unwrap();
+        log.wal.prepare_spares().unwrap();
+        disk.set_capacity(0);
+        for index in 1..=24 {
+            log.append_range(index, index, 1, 3000);
+            log.flush();
+        }
+        assert!(log.wal.waits_for_room());
+        let synced = log.completed().len() as u64;
+        disk.start_recording();
+        // The first purge frees no segment, so it must not use up the last block.
+        for upto in [2, purged] {
+            log.wal.purge_to(id(1, upto));
+            log.flush();
+            let _ = log.wal.prepare_spares();
+        }
+        log.flush();
+        assert_eq!(log.completed().last(), Some(&(24, true)));
+        assert_eq!(open(&disk.copy()).unwrap().read_all(), log.read_all());
+        let recording = disk.recording().unwrap();
+        for step in 0..recording.steps() {
+            let image = recording.image_at_step(step, PowerLossMode::Seeded(step as u64));
+            assert!(open(&image).unwrap().recovered.last >= Some(id(1, synced)));
+        }
+    }
+}
+
 #[test]
 fn waiting_thread_resumes_with_free_space_and_exits_on_close() {
     for has_room in [true, false] {
