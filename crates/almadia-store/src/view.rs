@@ -5,6 +5,7 @@ use crate::auth::AuthTable;
 use crate::bounds::KeyBounds;
 use crate::cluster::ClusterTable;
 use crate::compaction::{self, SweptRevisions};
+use crate::disk::DiskFootprint;
 use crate::downgrade::Downgrade;
 use crate::hash::{CompactionHashState, HistoryHash};
 use crate::import::ImportTable;
@@ -57,6 +58,7 @@ pub struct View {
     pub(crate) paged: Option<EvictedRecords>,
     pub(crate) pinned: PinnedRecords,
     pub(crate) sizes: Sizes,
+    pub(crate) footprint: DiskFootprint,
     pub(crate) leases: LeaseTable,
     pub(crate) auth: AuthTable,
     pub(crate) alarms: AlarmTable,
@@ -109,6 +111,7 @@ impl View {
             paged: None,
             pinned: PinnedRecords::default(),
             sizes: Sizes::default(),
+            footprint: DiskFootprint::default(),
             leases: LeaseTable::default(),
             auth: AuthTable::default(),
             alarms: AlarmTable::default(),
@@ -301,6 +304,7 @@ impl View {
 
     /// Updates sizes and leases for a new version. `previous` is the live version that it replaces.
     pub(crate) fn account(&mut self, record: &Record, previous: Option<&Record>) {
+        self.footprint.account(record, previous.is_some());
         self.sizes.revisions += 1;
         self.sizes.bytes += record.encoded_len();
         self.sizes.live_bytes -= previous.map_or(0, Record::encoded_len);
@@ -318,6 +322,7 @@ impl View {
     /// applied.
     pub fn note_checkpointed(&self, revision: Revision) {
         self.checkpointed.store(revision.0, Ordering::Relaxed);
+        self.footprint.note_checkpointed(revision);
     }
 
     /// Whether a read at the compacted revision or later can still see `record`.

@@ -148,9 +148,14 @@ async fn transfer(
     sent_bytes: &mut u64,
 ) -> Result<SnapshotResponse<TypeConfig>, TransferFailure> {
     let newest = state.newest.clone();
+    // If the checkpoint fails, as on a full volume, the receiver gets the last one and then the log after it.
     let opened = state
         .keeper
-        .run(move |keeper| keeper.snapshot(&newest.load()))
+        .run(move |keeper| {
+            keeper
+                .snapshot(&newest.load())
+                .or_else(|_| keeper.snapshot_of_checkpoint())
+        })
         .await;
     let source = Arc::new(opened.map_err(failure)?.map_err(failure)?);
     let index = source.applied().0;

@@ -30,9 +30,12 @@ pub struct CheckpointResult {
 }
 
 /// Segments to remove from the manifest, and those that replace them.
+#[derive(Default)]
 pub(super) struct SegmentReplacement {
     pub(super) old: Vec<SegmentInfo>,
     pub(super) new: Vec<Arc<OpenSegment>>,
+    /// A compacted revision at which no segment has a dead value after the replacement, or 0 if none is known.
+    pub(super) clean_to: i64,
 }
 
 impl DiskStore {
@@ -45,7 +48,10 @@ impl DiskStore {
     pub fn checkpoint(&mut self, view: &View) -> Result<CheckpointResult, StorageError> {
         let is_new = view.applied().0 > self.current.applied.0;
         let bytes_written = if is_new {
-            self.checkpoint_replacing(view, None)?
+            match self.checkpoint_replacing(view, None) {
+                Err(error) if error.is_no_space() => self.checkpoint_on_full_volume(view, error)?,
+                written => written?,
+            }
         } else {
             0
         };
@@ -67,8 +73,12 @@ impl DiskStore {
             view.applied().0 >= self.current.applied.0,
             "a checkpoint never goes back"
         );
-        let (old, mut new) = replacement.map_or_else(Default::default, |it| (it.old, it.new));
-        let delta = match self.write_delta(view) {
+        let SegmentReplacement {
+            old,
+            mut new,
+            clean_to,
+        } = replacement.unwrap_or_default();
+        let delta = match self.write_delta(view, clean_to) {
             Ok(delta) => delta,
             Err(error) => {
                 remove_all(self.disk.as_ref(), &infos(&new));
@@ -156,9 +166,8 @@ impl DiskStore {
         }
     }
 
-    /// Writes the records since the last checkpoint, skipping dead values. On a full volume, deleting and compacting
-    /// must shrink the checkpoint enough to fit, because files are freed only by a checkpoint.
-    fn write_delta(&mut self, view: &View) -> Result<Vec<Arc<OpenSegment>>, StorageError> {
+    /// Writes the records since the last checkpoint, skipping dead values and the compacted tombstones up to `clean_to`.
+    fn write_delta(&mut self, view: &View, clean_to: i64) -> Result<Vec<Arc<OpenSegment>>, StorageError> {
         let from = self.current.revision;
         // A view with another pager belongs to the state before a snapshot.
         if let (Some(pager), Some(paged)) = (&self.pager, &view.paged)
@@ -167,9 +176,11 @@ impl DiskStore {
             compaction::assert_evicted_on_disk(view, Revision(from));
         }
         // Above `from` nothing is dead at `from`; at a higher compacted revision some tombstones may be.
-        let mut batch = SegmentBatch::new(&self.options, from.min(view.compacted().0));
+        let mut batch = SegmentBatch::new(&self.sized_options(), from.min(view.compacted().0));
         let is_needed = |record: &Cow<'_, Record>| {
-            record.mod_revision() >= view.compacted() || record.is_tombstone() || view.is_live(record)
+            record.mod_revision() >= view.compacted()
+                || record.is_tombstone() && record.mod_revision().0 > clean_to
+                || view.is_live(record)
         };
         for record in view.recent_after(Revision(from)).filter(is_needed) {
             let pushed = batch.push(

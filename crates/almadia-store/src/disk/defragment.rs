@@ -72,10 +72,10 @@ impl DiskStore {
         Ok(
             match self
                 .garbage
-                .next_run(segments, &self.options, free_bytes, is_dirty)
+                .next_run(segments, &self.sized_options(), free_bytes, is_dirty)
             {
                 Some(run)
-                    if run.start == oldest || !self.garbage.fits_alone(&segments[oldest], free_bytes) =>
+                    if run.start == oldest || !self.garbage.fits_alone(segments, oldest, free_bytes) =>
                 {
                     Some(run)
                 }

@@ -6,18 +6,26 @@ use std::sync::Arc;
 use almadia_command::{LogIndex, Term};
 use almadia_disk::Disk;
 
-use super::error::Damage;
+use super::error::{Damage, StorageError};
+use super::footprint::TombstoneScan;
+use super::full_volume::FailedAttempt;
 use super::garbage::GarbageStats;
 use super::manifest::Manifest;
 use super::rewrite::SegmentRewrite;
 use crate::paging::Pager;
+
+/// Limits a segment to 1/N of the volume, so that its rewrite needs little free space.
+const SEGMENT_VOLUME_SHARE: u64 = 64;
+
+/// Segments up to this size are allowed regardless of the volume size.
+const SMALL_SEGMENT_BYTES: u64 = 256 << 10;
 
 /// Disk store options. The defaults are suitable for production.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// Segment loading, at open and after a snapshot, uses two threads if this exceeds 1, else the calling thread.
     pub load_threads: usize,
-    /// Target segment size. A segment ends with the first revision that reaches it.
+    /// Target segment size, further capped on a small volume. A segment ends with the first revision that reaches it.
     pub segment_bytes: u64,
     /// Target uncompressed block size. The default is large enough for LZ4 to find repetitions, and small enough that a
     /// cold value costs one short read.
@@ -74,6 +82,10 @@ pub struct DiskStore {
     pub(super) leftovers: Vec<String>,
     pub(super) garbage: GarbageStats,
     pub(super) rewrite: Option<SegmentRewrite>,
+    pub(super) tombstone_scan: Option<TombstoneScan>,
+    pub(super) failed_attempt: FailedAttempt,
+    /// See [`DiskStore::set_headroom_bytes`].
+    pub(super) headroom_bytes: u64,
     /// Generations of the segments for which key file creation has already been attempted.
     pub(super) key_files: BTreeSet<u64>,
     /// The generation that was scrubbed last.
@@ -130,6 +142,39 @@ impl DiskStore {
             .iter()
             .map(|segment| self.garbage.live_share(segment))
             .sum()
+    }
+
+    /// Sets the free space that the member needs to accept puts. Near it, garbage collection tolerates less garbage.
+    pub fn set_headroom_bytes(&mut self, bytes: u64) {
+        self.headroom_bytes = bytes;
+    }
+
+    /// Returns the free space that suffices to rewrite the values of any one segment.
+    pub fn rewrite_bytes_max(&self) -> u64 {
+        let segments = self.current.segments.iter();
+        let sizes = segments.map(|it| it.bytes - it.compressed_bytes(it.counts.tombstone_bytes));
+        sizes.fold(self.sized_options().segment_bytes, u64::max)
+    }
+
+    /// Gives up the previous checkpoint, so that its files are removed and the log may be purged up to the newest one.
+    ///
+    /// # Errors
+    /// Fails on a disk error. The call may be retried.
+    pub fn release_previous(&mut self) -> Result<(), StorageError> {
+        if self.replaced_bytes() > 0 || self.purgeable() != self.checkpointed() {
+            self.commit(self.current.clone())?;
+        }
+        Ok(())
+    }
+
+    /// Returns the options with the segment size that suits the volume.
+    pub(super) fn sized_options(&self) -> Options {
+        let space = self.disk.space().ok().filter(|space| space.total_bytes > 0);
+        let share = space.map_or(u64::MAX, |space| space.total_bytes / SEGMENT_VOLUME_SHARE);
+        Options {
+            segment_bytes: self.options.segment_bytes.min(share.max(SMALL_SEGMENT_BYTES)),
+            ..self.options
+        }
     }
 
     pub(super) fn kept(&self) -> impl Iterator<Item = &Manifest> {

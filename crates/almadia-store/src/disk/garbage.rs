@@ -13,6 +13,7 @@ use almadia_disk::Space;
 
 use super::disk_store::{DiskStore, Options};
 use super::error::StorageError;
+use super::reserve;
 use super::segment::SegmentInfo;
 use crate::View;
 use crate::bounds::{KeyBounds, UpperBound};
@@ -76,14 +77,32 @@ struct LivenessScan {
 impl GarbageStats {
     /// Estimates the on-disk size of a segment's live records.
     pub(super) fn live_share(&self, segment: &SegmentInfo) -> u64 {
-        let raw = segment.counts.raw_bytes.max(1);
-        let live = self
-            .live
+        segment.compressed_bytes(self.live_bytes(segment))
+    }
+
+    fn live_bytes(&self, segment: &SegmentInfo) -> u64 {
+        self.live
             .get(&segment.generation)
             .copied()
-            .unwrap_or(raw)
-            .min(raw);
-        (u128::from(segment.bytes) * u128::from(live) / u128::from(raw)) as u64
+            .unwrap_or(segment.counts.raw_bytes)
+    }
+
+    /// Estimates the uncompressed size of the records that a rewrite keeps: live ones and required tombstones.
+    fn kept_bytes(&self, segments: &[SegmentInfo], at: usize) -> u64 {
+        let segment = &segments[at];
+        let holds_tombstones =
+            segment.counts.tombstones > 0 && tombstones_needed_after(segments, at) < segment.last;
+        self.live_bytes(segment)
+            + if holds_tombstones {
+                segment.counts.tombstone_bytes
+            } else {
+                0
+            }
+    }
+
+    /// Estimates the free space that a rewrite of this segment needs.
+    fn rewrite_bytes(&self, segments: &[SegmentInfo], at: usize) -> u64 {
+        segments[at].compressed_bytes(self.kept_bytes(segments, at))
     }
 
     /// Whether the segment has only dead records and compacted tombstones. Once true, this cannot become stale.
@@ -118,11 +137,17 @@ impl GarbageStats {
     }
 
     /// Selects adjacent segments to rewrite because of their dead records.
-    fn worst(&self, segments: &[SegmentInfo], options: &Options, free_bytes: u64) -> Option<Range<usize>> {
-        let share = tolerated_share(segments, free_bytes);
+    fn worst(
+        &self,
+        segments: &[SegmentInfo],
+        options: &Options,
+        free_bytes: u64,
+        headroom_bytes: u64,
+    ) -> Option<Range<usize>> {
+        let share = tolerated_share(segments, free_bytes.saturating_sub(headroom_bytes));
         let is_worth_it = |at: usize| {
             // A rewrite that does not fit fills the volume in vain. It is tried only for a segment that is mostly dead.
-            let fits = self.fits_alone(&segments[at], free_bytes);
+            let fits = self.fits_alone(segments, at, free_bytes);
             self.has_more_garbage(segments, at, if fits { share } else { TOLERATED_SHARES.0 })
         };
         self.next_run(segments, options, free_bytes, is_worth_it)
@@ -130,8 +155,8 @@ impl GarbageStats {
     }
 
     /// Whether a rewrite of this segment alone leaves some space for the WAL and checkpoints.
-    pub(super) fn fits_alone(&self, segment: &SegmentInfo, free_bytes: u64) -> bool {
-        self.live_share(segment) <= free_bytes - room_bytes(free_bytes)
+    pub(super) fn fits_alone(&self, segments: &[SegmentInfo], at: usize, free_bytes: u64) -> bool {
+        self.rewrite_bytes(segments, at) <= free_bytes - room_bytes(free_bytes)
     }
 
     /// Returns the oldest adjacent `eligible` segments that fit into [`room_bytes`], up to about one segment of live
@@ -146,13 +171,13 @@ impl GarbageStats {
         let room_bytes = room_bytes(free_bytes);
         let start = (0..segments.len())
             .filter(|at| eligible(*at))
-            .min_by_key(|at| self.live_share(&segments[*at]).saturating_sub(room_bytes))?;
-        let mut live_bytes = self.live_share(&segments[start]);
+            .min_by_key(|at| self.rewrite_bytes(segments, *at).saturating_sub(room_bytes))?;
+        let mut live_bytes = self.rewrite_bytes(segments, start);
         let added = (start + 1..segments.len())
             .take(REWRITTEN_MAX - 1)
             .take_while(|at| {
                 let is_full = live_bytes >= options.segment_bytes;
-                live_bytes += self.live_share(&segments[*at]);
+                live_bytes += self.rewrite_bytes(segments, *at);
                 !is_full && live_bytes <= room_bytes && eligible(*at)
             });
         Some(start..start + 1 + added.count())
@@ -160,17 +185,8 @@ impl GarbageStats {
 
     /// Returns true if a rewrite would drop more than 1/`share` of the bytes.
     fn has_more_garbage(&self, segments: &[SegmentInfo], at: usize, share: u64) -> bool {
-        let segment = &segments[at];
-        let Some(live) = self.live.get(&segment.generation) else {
-            return false;
-        };
-        let held = if tombstones_needed_after(segments, at) >= segment.last {
-            0
-        } else {
-            segment.counts.tombstone_bytes
-        };
-        let raw_bytes = segment.counts.raw_bytes;
-        raw_bytes.saturating_sub(live + held) * share > raw_bytes
+        let raw_bytes = segments[at].counts.raw_bytes;
+        raw_bytes.saturating_sub(self.kept_bytes(segments, at)) * share > raw_bytes
     }
 
     /// If too many tombstones are retained, returns the oldest segment with garbage that they hide.
@@ -192,8 +208,14 @@ impl GarbageStats {
         segments.iter().position(is_dirty)
     }
 
-    fn is_walk_due(&self, segments: &[SegmentInfo], view: &View, checkpointed: i64, free_bytes: u64) -> bool {
-        let share = tolerated_share(segments, free_bytes);
+    fn is_walk_due(
+        &self,
+        segments: &[SegmentInfo],
+        view: &View,
+        checkpointed: i64,
+        writable_bytes: u64,
+    ) -> bool {
+        let share = tolerated_share(segments, writable_bytes);
         let records = records(segments);
         let dead = dead(segments, view, checkpointed);
         let are_many = dead > 0
@@ -205,9 +227,13 @@ impl GarbageStats {
                     .min(records);
         // A few large values among many small ones.
         let raw_bytes: u64 = segments.iter().map(|segment| segment.counts.raw_bytes).sum();
-        let are_large =
-            view.dropped_bytes.saturating_sub(self.dropped_then) > raw_bytes / share / GARBAGE_SHARE_MIN;
-        view.compacted().0.min(checkpointed) > self.counted_at && (are_many || are_large)
+        // A later compaction also frees the tombstones of the revision at which the last walk counted.
+        let expired_bytes =
+            find_segment(segments, Revision(self.counted_at)).map_or(0, |it| it.counts.tombstone_bytes);
+        let dropped_bytes = view.dropped_bytes.saturating_sub(self.dropped_then) + expired_bytes;
+        let are_large = dropped_bytes > raw_bytes / share / GARBAGE_SHARE_MIN;
+        view.compacted().0.min(checkpointed) > self.counted_at
+            && (are_many || are_large || writable_bytes == 0)
     }
 }
 
@@ -256,19 +282,45 @@ impl DiskStore {
             self.step_walk(view);
             return Ok(true);
         }
+        if self.measure_tombstones(view) {
+            return Ok(true);
+        }
         let free_bytes = self.make_room()?;
+        let (options, writable_bytes) = (
+            self.sized_options(),
+            free_bytes.saturating_sub(self.headroom_bytes),
+        );
+        // A rewrite that frees space may use the reserve.
+        let reserve_bytes = if writable_bytes == 0 {
+            reserve::bytes(self.disk.as_ref())
+        } else {
+            0
+        };
         let segments = &self.current.segments;
         let run = self
             .garbage
-            .worst(segments, &self.options, free_bytes)
-            .or_else(|| merge_run(segments, &self.options, room_bytes(free_bytes)));
-        if let Some(run) = run {
+            .worst(
+                segments,
+                &options,
+                free_bytes + reserve_bytes,
+                self.headroom_bytes + reserve_bytes,
+            )
+            .or_else(|| merge_run(segments, &options, room_bytes(free_bytes)));
+        let is_due = self
+            .garbage
+            .is_walk_due(segments, view, self.current.revision, writable_bytes);
+        // A rewrite that keeps failing on a full volume must not prevent the count that finds a smaller one.
+        if let Some(run) = run.filter(|_| !is_due || writable_bytes > 0) {
+            let bytes: u64 = run
+                .clone()
+                .map(|at| self.garbage.rewrite_bytes(segments, at))
+                .sum();
+            if bytes > free_bytes - room_bytes(free_bytes) && bytes < free_bytes + reserve_bytes {
+                reserve::give_up(self.disk.as_ref());
+            }
             self.begin_rewrite(run, view);
             return Ok(true);
         }
-        let is_due = self
-            .garbage
-            .is_walk_due(segments, view, self.current.revision, free_bytes);
         if is_due {
             // Segments of later checkpoints would be counted only in part.
             let began_at = view.compacted().0.min(self.current.revision);
@@ -281,10 +333,10 @@ impl DiskStore {
         Ok(is_due || self.keep_key_files(view))
     }
 
-    /// Removes replaced segments if the next rewrite may need their space. Returns the free space in bytes.
+    /// Removes replaced segments if puts or the next rewrite may need their space. Returns the free space in bytes.
     pub(super) fn make_room(&mut self) -> Result<u64, StorageError> {
         let free_bytes = self.free_bytes();
-        if self.replaced_bytes() <= room_bytes(free_bytes) {
+        if self.replaced_bytes() <= room_bytes(free_bytes.saturating_sub(self.headroom_bytes)) {
             return Ok(free_bytes);
         }
         self.commit(self.current.clone())?;
@@ -292,7 +344,7 @@ impl DiskStore {
     }
 
     /// Returns the free space, which is unlimited if the volume does not report its size.
-    fn free_bytes(&self) -> u64 {
+    pub(super) fn free_bytes(&self) -> u64 {
         let space = self.disk.space().ok().filter(|space| space.total_bytes > 0);
         space.map_or(u64::MAX, |space| space.free_bytes)
     }
@@ -352,8 +404,14 @@ impl DiskStore {
         }
     }
 
-    fn end_walk(&mut self, walk: LivenessScan, view: &View) {
+    fn end_walk(&mut self, mut walk: LivenessScan, view: &View) {
         let segments = &self.current.segments;
+        // Watches need the tombstones of the compacted revision. An oversized segment consists mostly of its last revision.
+        if let Some(segment) = find_segment(segments, view.compacted())
+            && (segment.first == segment.last || segment.bytes / 2 > self.sized_options().segment_bytes)
+        {
+            *walk.live.entry(segment.generation).or_default() += segment.counts.tombstone_bytes;
+        }
         // A segment that reaches beyond holds live records that the walk did not count.
         let judged = segments.iter().filter(|segment| segment.last <= walk.began_at);
         self.garbage.live = judged
@@ -527,7 +585,7 @@ mod tests {
         };
         let rewritten = |room_bytes| {
             garbage
-                .worst(&dirty, &options(), room_bytes * FREE_SPACE_SHARE)
+                .worst(&dirty, &options(), room_bytes * FREE_SPACE_SHARE, 0)
                 .unwrap()
         };
         assert_eq!(
@@ -575,20 +633,20 @@ mod tests {
             ..GarbageStats::default()
         };
         assert_eq!(
-            garbage.worst(&segments, &options(), u64::MAX),
+            garbage.worst(&segments, &options(), u64::MAX, 0),
             None,
             "30 live and 25 held of 100"
         );
         segments[0].clean_to = 30;
-        assert_eq!(garbage.worst(&segments, &options(), u64::MAX), Some(1..2));
+        assert_eq!(garbage.worst(&segments, &options(), u64::MAX, 0), Some(1..2));
         segments[0].clean_to = 0;
         segments[1].counts.tombstone_bytes = 60;
         assert_eq!(
-            garbage.worst(&segments, &options(), u64::MAX),
+            garbage.worst(&segments, &options(), u64::MAX, 0),
             Some(0..1),
             "held tombstones are too many"
         );
         garbage.live.insert(1, 40);
-        assert_eq!(garbage.worst(&segments, &options(), u64::MAX), Some(0..1));
+        assert_eq!(garbage.worst(&segments, &options(), u64::MAX, 0), Some(0..1));
     }
 }

@@ -8,6 +8,7 @@ use almadia_disk::Disk;
 
 use super::disk_store::{DiskStore, Options};
 use super::error::{Damage, StorageError};
+use super::full_volume::FailedAttempt;
 use super::garbage::GarbageStats;
 use super::key_file;
 use super::load::load;
@@ -120,6 +121,9 @@ impl DiskStore {
             leftovers: Vec::new(),
             garbage: GarbageStats::default(),
             rewrite: None,
+            tombstone_scan: None,
+            failed_attempt: FailedAttempt::default(),
+            headroom_bytes: 0,
             key_files,
             pager: None,
             scrubbed,

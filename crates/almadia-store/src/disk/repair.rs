@@ -174,7 +174,7 @@ impl DiskStore {
             rotten.counts.tombstones > 0 && rotten.first < compacted && older.clean_at() < compacted
         };
         let start = segments[..at].iter().position(needs_tombstones).unwrap_or(at);
-        let mut rewrite = SegmentRewrite::new(segments, start..at + 1, compacted, &self.options);
+        let mut rewrite = SegmentRewrite::new(segments, start..at + 1, compacted, &self.sized_options());
         let disk = self.disk.clone();
         rewrite.run(self, view, |segment| {
             if *segment == rotten {

@@ -1,4 +1,4 @@
-//! Reserves disk space so that a manifest can be written when the volume is full.
+//! Reserves disk space for the manifests and segments that free a full volume.
 
 use almadia_disk::{Disk, DiskError};
 
@@ -14,26 +14,33 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// Creates the reserve file if it is missing and space allows. Errors are ignored, because the reserve is optional.
 pub(super) fn keep(disk: &dyn Disk, bytes_max: u64) {
+    make_if_free(disk, bytes_max, FREE_TIMES_MIN);
+}
+
+/// Takes back the reserved space after it was released in vain.
+pub(super) fn restore(disk: &dyn Disk, bytes_max: u64) {
+    make_if_free(disk, bytes_max, 1);
+}
+
+/// Returns the size of the reserve.
+pub(super) fn bytes(disk: &dyn Disk) -> u64 {
+    disk.open(RESERVE).and_then(|file| file.len()).unwrap_or(0)
+}
+
+fn make_if_free(disk: &dyn Disk, bytes_max: u64, free_times: u64) {
     if bytes_max == 0 {
         return;
     }
-    if let Err(error) = make(disk, bytes_max) {
+    if let Err(error) = make(disk, bytes_max, free_times) {
         tracing::debug!(%error, "failed to reserve disk space");
         give_up(disk);
     }
 }
 
-fn make(disk: &dyn Disk, bytes_max: u64) -> Result<(), DiskError> {
+fn make(disk: &dyn Disk, bytes_max: u64, free_times: u64) -> Result<(), DiskError> {
     let space = disk.space()?;
     let wanted = bytes_max.min(space.total_bytes / VOLUME_SHARE);
-    if disk
-        .open(RESERVE)
-        .and_then(|file| file.len())
-        .is_ok_and(|len| len >= wanted.min(bytes_max))
-    {
-        return Ok(());
-    }
-    if space.free_bytes / FREE_TIMES_MIN < wanted {
+    if bytes(disk) >= wanted || space.free_bytes / free_times < wanted {
         return Ok(());
     }
     let _ = disk.remove(RESERVE);

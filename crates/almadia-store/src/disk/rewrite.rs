@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::batch::{SegmentBatch, infos};
 use super::block::StoredRecord;
@@ -12,7 +13,7 @@ use super::checkpoint::SegmentReplacement;
 use super::disk_store::{DiskStore, Options};
 use super::error::{Damage, StorageError};
 use super::garbage::tombstones_needed_after;
-
+use super::lookup::OpenSegment;
 use super::segment::SegmentInfo;
 use super::segment_reader::SegmentReader;
 use crate::View;
@@ -85,6 +86,14 @@ impl SegmentRewrite {
         write().inspect_err(|_| self.batch.abandon(disk))
     }
 
+    /// Completes the new segments, or removes them on error.
+    pub(super) fn finish(&mut self, disk: &dyn Disk) -> Result<Vec<Arc<OpenSegment>>, StorageError> {
+        Ok(self
+            .batch
+            .finish(disk)
+            .inspect_err(|_| self.batch.abandon(disk))?)
+    }
+
     /// Copies the needed records of the next block. Returns false if no blocks remain.
     fn step(
         &mut self,
@@ -136,7 +145,7 @@ impl DiskStore {
             &self.current.segments,
             run,
             view.compacted().0,
-            &self.options,
+            &self.sized_options(),
         ));
     }
 
@@ -189,11 +198,11 @@ impl DiskStore {
         mut rewrite: SegmentRewrite,
         view: &View,
     ) -> Result<(), StorageError> {
-        let finished = rewrite.batch.finish(self.disk.as_ref());
-        let new = finished.inspect_err(|_| rewrite.batch.abandon(self.disk.as_ref()))?;
+        let new = rewrite.finish(self.disk.as_ref())?;
         let replacement = SegmentReplacement {
             old: rewrite.old.clone(),
             new: new.clone(),
+            clean_to: 0,
         };
         self.checkpoint_replacing(view, Some(replacement))?;
         self.garbage

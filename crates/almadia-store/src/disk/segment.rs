@@ -51,6 +51,12 @@ impl SegmentInfo {
         names::segment(self.first, self.last, self.generation)
     }
 
+    /// Estimates how much of the file holds records with an uncompressed size of `raw_bytes`.
+    pub(super) fn compressed_bytes(&self, raw_bytes: u64) -> u64 {
+        let all_bytes = self.counts.raw_bytes.max(1);
+        (u128::from(self.bytes) * u128::from(raw_bytes.min(all_bytes)) / u128::from(all_bytes)) as u64
+    }
+
     /// Returns the highest compacted revision at which the segment contains no dead records.
     pub(super) fn clean_at(&self) -> i64 {
         self.clean_to.max(self.first - 1)

@@ -63,6 +63,14 @@ impl DiskStore {
     /// Fails on a disk error, leaving no files behind.
     pub fn snapshot(&mut self, view: &View) -> Result<SnapshotSource, StorageError> {
         self.checkpoint(view)?;
+        self.snapshot_of_checkpoint()
+    }
+
+    /// Creates a snapshot from the newest checkpoint. It needs no free space.
+    ///
+    /// # Errors
+    /// Fails on a disk error, leaving no files behind.
+    pub fn snapshot_of_checkpoint(&mut self) -> Result<SnapshotSource, StorageError> {
         self.snapshots_made += 1;
         let mut source = SnapshotSource {
             disk: Arc::clone(&self.disk),
