@@ -2,6 +2,7 @@
 //!
 //! The work runs on the storage thread or in small increments, so it does not delay requests.
 
+mod purge;
 mod reclaim;
 mod repair;
 mod reserve;
@@ -21,7 +22,7 @@ use almadia_store::disk::{DiskStore, ScrubResult};
 use almadia_store::{View, ViewAges};
 use almadia_wal::{Wal, WalError};
 use reserve::{DiskReading, DiskReserve, PrefixUsageLog};
-use retention::{LogRetention, LogUsage};
+use retention::LogRetention;
 use space::{SpaceRequirement, Volumes, volume_share};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -35,6 +36,9 @@ const TICK: Duration = Duration::from_millis(500);
 /// Maximum time from the first uncheckpointed change to the next checkpoint.
 const CHECKPOINT_AGE: Duration = Duration::from_secs(60);
 
+/// Replaces [`CHECKPOINT_AGE`] after a failed checkpoint, and while the WAL is short of space.
+const URGENT_CHECKPOINT_AGE: Duration = Duration::from_secs(2);
+
 /// Maximum log growth between checkpoints. A restart replays this many bytes, and the log keeps up to twice as many. A
 /// lower limit would create more small segments, which a later merge has to rewrite.
 pub(crate) const CHECKPOINT_BYTES: u64 = 64 * 1024 * 1024;
@@ -44,6 +48,9 @@ const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Polling interval for free disk space, unless space is ample.
 const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Limits the headroom for rewriting a segment to 1/N of the volume. Earlier releases wrote larger segments.
+const REWRITE_VOLUME_SHARE: u64 = 8;
 
 /// Free space is ample above this multiple of the headroom. Clients cannot write that much between two slow checks.
 const AMPLE_SPACE_FACTOR: u64 = 16;
@@ -58,6 +65,8 @@ metrics! {
         pub reclaimable_bytes: Gauge;
         /// Bytes that can be written before puts are rejected.
         pub writable_bytes: Gauge;
+        /// Free space that is kept for the tombstones of all keys.
+        pub deletion_bytes: Gauge;
         /// Defragmentations in progress.
         pub defragmentations: Gauge;
         pub segments: Gauge
@@ -82,6 +91,11 @@ metrics! {
 }
 
 impl SizeMetrics {
+    /// Returns the free space on the data volume, without the part that is kept for tombstones.
+    pub(crate) fn unreserved_bytes(&self) -> u64 {
+        self.free_bytes.get().saturating_sub(self.deletion_bytes.get())
+    }
+
     /// Updates the file size metrics. Runs on the storage thread, so that updates cannot be reordered.
     pub(crate) fn measure_files(&self, keeper: &DiskStore, view: &View) {
         self.disk_bytes.set(keeper.disk_bytes() + keeper.manifest_bytes());
@@ -134,7 +148,6 @@ impl Maintenance {
     async fn work(&self, files: &DiskState) {
         let mut ticks = self.consensus.ticks(TICK);
         let mut checkpoint = self.checkpoint_request();
-        files.saved_bytes.store(checkpoint.bytes, Ordering::Relaxed);
         let mut scrubbed = Instant::now();
         let mut retention = LogRetention::new(self.checkpoint_bytes);
         loop {
@@ -160,18 +173,20 @@ impl Maintenance {
         // Spare files come first: a checkpoint that takes the last free space would leave the log without them.
         self.prepare_files(files).await?;
 
-        if self.consensus.progress().checkpoint > checkpoint.index {
-            files.saved_bytes.store(checkpoint.bytes, Ordering::Relaxed);
-        }
-        if self.checkpoint_is_due(checkpoint) {
-            *checkpoint = self.checkpoint_request();
+        let log_is_short = files.log_is_short.load(Ordering::Relaxed) || self.wal.waits_for_room();
+        if self.checkpoint_is_due(checkpoint, log_is_short) {
+            *checkpoint = CheckpointRequest {
+                is_attempt: true,
+                ..self.checkpoint_request()
+            };
             self.consensus.checkpoint().await?;
         }
-        self.purge(checkpoint.index, retention).await
+        self.purge(checkpoint.index, retention, log_is_short).await
     }
 
     fn checkpoint_request(&self) -> CheckpointRequest {
         CheckpointRequest {
+            is_attempt: false,
             at: Instant::now(),
             bytes: self.wal.counters().bytes,
             index: self.consensus.progress().checkpoint,
@@ -179,12 +194,30 @@ impl Maintenance {
         }
     }
 
-    fn checkpoint_is_due(&self, last: &CheckpointRequest) -> bool {
+    fn checkpoint_is_due(&self, last: &CheckpointRequest, log_is_short: bool) -> bool {
         let progress = self.consensus.progress();
         if progress.applied <= progress.checkpoint {
             return false;
         }
-        let bytes = self.wal.counters().bytes.saturating_sub(last.bytes);
+        let has_failed = last.is_attempt && progress.checkpoint == last.index;
+        // Tombstones and copied values are far larger than their log entries.
+        let demand = self.consensus.view().disk_demand();
+        let unsaved_bytes = if has_failed {
+            0
+        } else {
+            demand.unsaved_put_bytes + demand.unsaved_tombstone_bytes
+        };
+        let bytes = self
+            .wal
+            .counters()
+            .bytes
+            .saturating_sub(last.bytes)
+            .max(unsaved_bytes);
+        let age_max = if has_failed || log_is_short {
+            URGENT_CHECKPOINT_AGE
+        } else {
+            CHECKPOINT_AGE
+        };
         // While space is short, the log must not outgrow its spare files: only a checkpoint frees its space.
         let bytes_max = if self.gate.is_disk_low() {
             self.wal.next_spare_bytes()
@@ -194,21 +227,7 @@ impl Maintenance {
         };
         // Garbage collection sees a compaction only up to the checkpointed revision, and a checkpoint that failed may fit now.
         let frees_space = self.gate.is_disk_low() && self.consensus.view().compacted() > last.compacted;
-        last.at.elapsed() >= CHECKPOINT_AGE || bytes >= bytes_max || frees_space
-    }
-
-    /// Returns the highest index that can be purged without affecting lagging members.
-    fn unneeded_by_peers(&self, applied: LogIndex, retention: &LogRetention) -> LogIndex {
-        let usage = LogUsage {
-            applied,
-            snapshot_bytes: self.sizes.disk_bytes.get(),
-            free_bytes: self.disk.wal_space().map_or(u64::MAX, |space| space.free_bytes),
-            transferred: self.consensus.purgeable(),
-        };
-        retention.purgeable(
-            usage,
-            self.consensus.replicated().into_iter().map(|(_, last)| last),
-        )
+        last.at.elapsed() >= age_max || bytes >= bytes_max || frees_space
     }
 
     /// Verifies one segment, so that corruption is repaired while memory or peers still have the records.
@@ -230,40 +249,20 @@ impl Maintenance {
         }
     }
 
-    /// Purges the log. `previous` is the second most recent regular checkpoint. Eviction checkpoints are more frequent
-    /// and are ignored, so that they do not shorten the log available to lagging followers.
-    async fn purge(&self, previous: LogIndex, retention: &mut LogRetention) -> Result<(), ConsensusStopped> {
-        let progress = self.consensus.progress();
-        retention.sample(progress.purged, progress.last, self.wal.counters().bytes);
-        let purgeable = self.keeper.run(|keeper| keeper.purgeable()).await;
-        let Ok((index, _)) = purgeable else {
-            return Ok(());
-        };
-        // A late follower then gets a snapshot; that is better than a log that cannot continue.
-        let upto = match self.gate.is_disk_low() {
-            true => index.min(progress.applied),
-            false => index
-                .min(previous)
-                .min(self.unneeded_by_peers(progress.applied, retention)),
-        };
-        assert!(
-            upto <= index && upto <= progress.applied,
-            "only entries that are applied and in both kept checkpoints are purged"
-        );
-        if upto > progress.purged {
-            self.consensus.purge(upto).await?;
-        }
-        Ok(())
-    }
-
     async fn prepare_files(&self, files: &DiskState) -> Result<(), ConsensusStopped> {
         let (wal, sizes) = (self.wal.clone(), self.sizes.clone());
+        let headroom_bytes = files.headroom_bytes.load(Ordering::Relaxed);
         let work = move |keeper: &mut DiskStore, view: &View| {
             let spares = wal.prepare_spares();
             sizes.measure_files(keeper, view);
-            spares.err()
+            keeper.set_headroom_bytes(headroom_bytes);
+            (
+                spares.err(),
+                keeper.rewrite_bytes_max() + 2 * keeper.manifest_bytes(),
+            )
         };
-        let spares = self.on_keeper(work).await?;
+        let (spares, rewrite_bytes) = self.on_keeper(work).await?;
+        files.rewrite_bytes.store(rewrite_bytes, Ordering::Relaxed);
         if matches!(spares, Some(WalError::Closed)) {
             // The member is stopping, which says nothing about its disk.
             return Ok(());
@@ -348,23 +347,54 @@ impl Maintenance {
         }
     }
 
-    /// Updates the gate from the free disk space. Returns the time until the next check.
-    fn check_space(&self, volumes: Volumes, files: &DiskState, reserve: &mut DiskReserve) -> Duration {
-        let written = self.wal.counters().bytes;
-        let data_need = SpaceRequirement {
+    fn space_requirement(&self, volumes: Volumes, files: &DiskState) -> SpaceRequirement {
+        let demand = self.consensus.view().disk_demand();
+        let rewrite_bytes = files
+            .rewrite_bytes
+            .load(Ordering::Relaxed)
+            .min(volumes.data.total_bytes / REWRITE_VOLUME_SHARE);
+        SpaceRequirement {
             spare_bytes: self.wal.next_spare_bytes(),
-            checkpoint_bytes: written.saturating_sub(files.saved_bytes.load(Ordering::Relaxed)),
+            checkpoint_bytes: demand.unsaved_put_bytes + rewrite_bytes,
+            deletion_bytes: demand.deletion_bytes,
             spares_ready: self.wal.spares_ready(),
             spares_fail: files.spares_fail.load(Ordering::Relaxed),
             has_reserve: self.gate.has_reserve(),
+        }
+    }
+
+    /// Tells the WAL, purges and garbage collection how much space must stay free.
+    fn share_requirement(&self, need: SpaceRequirement, volumes: Volumes, files: &DiskState) {
+        if volumes.is_shared {
+            self.wal.leave_free(need.checkpoint_bytes + need.deletion_bytes);
+        }
+        let wal_bytes_min = if volumes.is_shared {
+            need.spare_bytes
+        } else {
+            need.of_wal().reopening_bytes(volumes.wal)
         };
+        set_flag(
+            &files.log_is_short,
+            need.spares_fail || volumes.wal.free_bytes < wal_bytes_min,
+        );
+        files
+            .headroom_bytes
+            .store(need.reopening_bytes(volumes.data), Ordering::Relaxed);
+        self.sizes.deletion_bytes.set(need.deletion_bytes);
+    }
+
+    /// Updates the gate from the free disk space. Returns the time until the next check.
+    fn check_space(&self, volumes: Volumes, files: &DiskState, reserve: &mut DiskReserve) -> Duration {
+        let written = self.wal.counters().bytes;
+        let data_need = self.space_requirement(volumes, files);
+        self.share_requirement(data_need, volumes, files);
         let (volume, space, need) = data_need.tightest(volumes);
         let level = need.level(space, self.gate.is_disk_low());
         let margin = reserve.margin(DiskReading {
             level,
-            free_bytes: space.free_bytes,
+            free_bytes: space.free_bytes.saturating_sub(need.deletion_bytes),
             headroom_bytes: need.working_bytes(space),
-            low_priority_bytes: need.headroom(space) + volume_share(space),
+            low_priority_bytes: need.headroom(space) - need.deletion_bytes + volume_share(space),
             spare_bytes: need.spare_bytes,
             written_bytes: written,
         });
@@ -405,8 +435,12 @@ impl Maintenance {
 /// State shared by [`Maintenance::work`] and [`Maintenance::watch`], including flags that deduplicate log messages.
 #[derive(Debug, Default)]
 struct DiskState {
-    /// The number of WAL bytes written since startup that the last checkpoint covers.
-    saved_bytes: AtomicU64,
+    /// The free space that garbage collection needs for one segment and its manifests.
+    rewrite_bytes: AtomicU64,
+    /// The free space on the data volume at which puts are accepted.
+    headroom_bytes: AtomicU64,
+    /// The log has little or no space to grow.
+    log_is_short: AtomicBool,
     /// The last attempt to prepare spare files failed.
     spares_fail: AtomicBool,
 
@@ -430,6 +464,8 @@ fn checkpoint_bytes(bytes_max: u64, own: MemberId, last: LogIndex) -> u64 {
 
 /// The most recent checkpoint request.
 struct CheckpointRequest {
+    /// False until the first checkpoint since startup is requested.
+    is_attempt: bool,
     at: Instant,
     bytes: u64,
     /// The index of the latest checkpoint at the time of the request.

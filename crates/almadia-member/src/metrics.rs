@@ -62,10 +62,10 @@ impl Member {
         self.inner.consensus.snapshot_bytes_max()
     }
 
-    /// Free and total bytes of the volume.
+    /// Free and total bytes of the volume. The space that is kept for deleting all keys does not count as free.
     pub fn disk_space(&self) -> (u64, u64) {
         (
-            self.inner.storage.sizes().free_bytes.get(),
+            self.inner.storage.sizes().unreserved_bytes(),
             self.inner.storage.sizes().total_bytes.get(),
         )
     }

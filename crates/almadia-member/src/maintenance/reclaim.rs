@@ -56,7 +56,7 @@ impl Maintenance {
                 TICK => self.consensus.next_tick(TICK).await,
                 pause => sleep(pause).await,
             }
-            let (free_bytes, scheduler) = (self.sizes.free_bytes.get(), self.keeper.scheduler().clone());
+            let (free_bytes, scheduler) = (self.sizes.unreserved_bytes(), self.keeper.scheduler().clone());
             let piece = self.on_keeper(move |keeper, view| -> Result<_, StorageError> {
                 // Most calls find nothing to do, so a run of slices counts from its second one.
                 let slice = (pause < TICK).then(|| scheduler.begin(BackgroundJob::GarbageCollection));

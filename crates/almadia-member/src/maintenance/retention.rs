@@ -2,7 +2,7 @@
 //!
 //! Retention is bounded regardless of how slow a follower is.
 
-use almadia_command::LogIndex;
+use almadia_command::{LogIndex, MemberId};
 use std::collections::VecDeque;
 
 /// Number of applied entries that every member retains, capped in bytes at half a checkpoint interval.
@@ -36,6 +36,8 @@ pub(super) struct LogRetention {
     checkpoint_bytes: u64,
     /// Samples of the last log index and the bytes written since startup, oldest first.
     samples: VecDeque<(LogIndex, u64)>,
+    /// Each peer's match index at the previous decision.
+    replicated: Vec<(MemberId, LogIndex)>,
 }
 
 impl LogRetention {
@@ -43,6 +45,7 @@ impl LogRetention {
         Self {
             checkpoint_bytes,
             samples: VecDeque::new(),
+            replicated: Vec::new(),
         }
     }
 
@@ -86,6 +89,34 @@ impl LogRetention {
         lagging
             .chain(transfer)
             .fold(usual.min(usage.applied), LogIndex::min)
+    }
+
+    /// Returns the highest index that may be purged while the volume is nearly full. Peers may be as full, with no
+    /// space for a snapshot. The log is therefore kept for those that advance, and up to `bytes_max` for the others.
+    pub(super) fn purgeable_when_full(
+        &self,
+        usage: LogUsage,
+        replicated: &[(MemberId, LogIndex)],
+        bytes_max: u64,
+    ) -> LogIndex {
+        let is_awaited = |peer: &&(MemberId, LogIndex)| {
+            !self.replicated.contains(peer)
+                || self.bytes_after(peer.1).is_some_and(|bytes| bytes <= bytes_max)
+        };
+        let awaited = replicated.iter().filter(is_awaited).map(|(_, last)| *last);
+        awaited
+            .chain(usage.transferred)
+            .fold(usage.applied, LogIndex::min)
+    }
+
+    pub(super) fn note_replicated(&mut self, replicated: Vec<(MemberId, LogIndex)>) {
+        self.replicated = replicated;
+    }
+
+    /// Returns an upper bound on the size of the log after `index`, or `None` if it precedes all samples.
+    fn bytes_after(&self, index: LogIndex) -> Option<u64> {
+        let (_, then) = self.samples.iter().rfind(|(last, _)| *last <= index)?;
+        Some(self.samples.back()?.1 - then)
     }
 
     /// Returns the highest sampled index that is followed by at least `bytes` of log.

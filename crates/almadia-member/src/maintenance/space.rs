@@ -14,13 +14,18 @@ const FREE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 pub(super) struct Volumes {
     pub(super) data: Space,
     pub(super) wal: Space,
+    pub(super) is_shared: bool,
 }
 
 impl Volumes {
     pub(super) fn read(disk: &dyn Disk) -> Result<Self, DiskError> {
         let data = disk.space()?;
-        let wal = disk.separate_wal_space().transpose()?.unwrap_or(data);
-        Ok(Self { data, wal })
+        let wal = disk.separate_wal_space().transpose()?;
+        Ok(Self {
+            data,
+            wal: wal.unwrap_or(data),
+            is_shared: wal.is_none(),
+        })
     }
 
     pub(super) fn smallest_bytes(self) -> u64 {
@@ -32,8 +37,10 @@ impl Volumes {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SpaceRequirement {
     pub(super) spare_bytes: u64,
-    /// The log growth since the last checkpoint, which is an approximate upper bound on the size of the next one.
+    /// The space for the puts of the next checkpoint, its manifest, and the rewrite of one segment.
     pub(super) checkpoint_bytes: u64,
+    /// The space for the tombstones that deleting all keys would write.
+    pub(super) deletion_bytes: u64,
     pub(super) spares_ready: usize,
     pub(super) spares_fail: bool,
     /// Whether space is reserved for high-priority writes.
@@ -55,7 +62,22 @@ impl SpaceRequirement {
         } else {
             0
         };
-        self.working_bytes(space) + reserve
+        self.working_bytes(space) + reserve + self.deletion_bytes
+    }
+
+    /// Returns the free space at which a closed gate opens. It is a little above the headroom, so that it does not flap.
+    pub(super) fn reopening_bytes(&self, space: Space) -> u64 {
+        let headroom = self.headroom(space);
+        headroom + (headroom - self.deletion_bytes) / 8
+    }
+
+    /// Returns the requirement of a volume that holds only the WAL.
+    pub(super) fn of_wal(self) -> Self {
+        Self {
+            checkpoint_bytes: 0,
+            deletion_bytes: 0,
+            ..self
+        }
     }
 
     /// The free space above the headroom.
@@ -67,10 +89,7 @@ impl SpaceRequirement {
     pub(super) fn tightest(self, volumes: Volumes) -> (&'static str, Space, Self) {
         let slack =
             |need: Self, space: Space| i128::from(space.free_bytes) - i128::from(need.headroom(space));
-        let wal_need = Self {
-            checkpoint_bytes: 0,
-            ..self
-        };
+        let wal_need = self.of_wal();
         if slack(wal_need, volumes.wal) < slack(self, volumes.data) {
             ("wal", volumes.wal, wal_need)
         } else {
@@ -82,9 +101,11 @@ impl SpaceRequirement {
         if self.spares_ready == 0 && (self.spares_fail || space.free_bytes < self.spare_bytes) {
             return DiskSpace::Exhausted;
         }
-        // The gate opens only a little above the limit, so that it does not flap.
-        let headroom = self.headroom(space);
-        let enough = if is_low { headroom + headroom / 8 } else { headroom };
+        let enough = if is_low {
+            self.reopening_bytes(space)
+        } else {
+            self.headroom(space)
+        };
         if self.spares_fail || space.free_bytes < enough {
             return DiskSpace::Low;
         }
@@ -112,6 +133,7 @@ mod tests {
     const NEED: SpaceRequirement = SpaceRequirement {
         spare_bytes: 64 * MIB,
         checkpoint_bytes: 10 * MIB,
+        deletion_bytes: 0,
         spares_ready: 2,
         spares_fail: false,
         has_reserve: false,

@@ -6,10 +6,11 @@ use crate::captured_log::CapturedLog;
 use almadia_command::{Command, Compact, Kind};
 use almadia_disk::{Disk, MemDisk};
 use almadia_member::{Member, ProposeError};
-use almadia_test_cluster::{TestCluster, delete, get, put};
+use almadia_test_cluster::{TestCluster, delete, drop_log, get, put};
 use almadia_test_support::TestRng;
 use std::ops::Range;
 use std::time::Duration;
+use tokio::time::sleep;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -23,7 +24,7 @@ async fn fill(member: &Member, round: &str) -> usize {
     for number in 0..10_000 {
         let value = noise(number as u64, 64 * 1024);
         match member.propose(put(&format!("{round}-{number}"), &value)).await {
-            Ok(_) => tokio::time::sleep(Duration::from_millis(2)).await,
+            Ok(_) => sleep(Duration::from_millis(2)).await,
             Err(ProposeError::NoSpace) => return number,
             Err(other) => panic!("{other}"),
         }
@@ -34,7 +35,7 @@ async fn fill(member: &Member, round: &str) -> usize {
 async fn accepted_within(member: &Member, command: Command, limit: Duration) {
     let attempt = async {
         while member.propose(command.clone()).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            sleep(Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(limit, attempt)
@@ -65,7 +66,7 @@ async fn full_disk_rejects_only_puts() {
         member.propose(delete("a-0")).await.unwrap();
         assert_eq!(get(&member, "a-0").await, None);
         // Long enough for checkpoints, purges and many attempts to make spare files.
-        tokio::time::sleep(Duration::from_secs(200)).await;
+        sleep(Duration::from_secs(200)).await;
         assert!(get(&member, "a-1").await.is_some());
 
         world.disk(id).set_capacity(2 * capacity + 40 * MIB);
@@ -83,20 +84,20 @@ async fn member_survives_completely_full_volume() {
     let member = world.start(id).await;
     world.leader().await;
     member.propose(put("before", "1")).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    sleep(Duration::from_secs(2)).await;
     let space = world.disk(id).space().unwrap();
     world.disk(id).set_capacity(space.total_bytes - space.free_bytes);
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    sleep(Duration::from_secs(2)).await;
     for number in 0..2000 {
         let refused = member.propose(put("during", "2")).await.unwrap_err();
         assert!(matches!(refused, ProposeError::NoSpace), "{refused}");
         // Deletes go on as long as the log can: until its spare files are full, and then it reports that.
         match member.propose(delete(&format!("gone-{number}"))).await {
-            Ok(_) | Err(ProposeError::NoSpace) => tokio::time::sleep(Duration::from_millis(20)).await,
+            Ok(_) | Err(ProposeError::NoSpace) => sleep(Duration::from_millis(20)).await,
             Err(other) => panic!("{other}"),
         }
     }
-    tokio::time::sleep(Duration::from_secs(100)).await;
+    sleep(Duration::from_secs(100)).await;
     assert!(get(&member, "before").await.is_some());
     world.disk(id).set_capacity(u64::MAX);
     accepted_within(&member, put("after", "3"), Duration::from_secs(2)).await;
@@ -126,21 +127,21 @@ async fn deletion_frees_volume_too_full_for_a_checkpoint() {
     // Two checkpoints while space is short leave no log to purge.
     for _ in 0..3 {
         member.propose(delete("absent")).await.unwrap();
-        tokio::time::sleep(Duration::from_secs(70)).await;
+        sleep(Duration::from_secs(70)).await;
         leave_free(MIB);
     }
     leave_free(100 * MIB);
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    sleep(Duration::from_secs(2)).await;
     write(600..660).await;
     for _ in 0..700 {
         leave_free(MIB);
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        sleep(Duration::from_millis(100)).await;
     }
     log.expect_line(&["failed to write a checkpoint"]);
 
     // In two steps: the second compaction frees nothing that the checkpointed revision shows.
     for numbers in [0..10, 10..660] {
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        sleep(Duration::from_secs(2)).await;
         let refused = member.propose(put("key", "value")).await;
         assert!(matches!(refused, Err(ProposeError::NoSpace)), "{refused:?}");
         for number in numbers {
@@ -175,13 +176,13 @@ async fn separate_wal_volume_is_checked_independently() {
     let value = noise(0, 64 * 1024);
     for number in 0..1000 {
         member.propose(put(&format!("a-{number}"), &value)).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        sleep(Duration::from_millis(20)).await;
     }
     for disk in [&wal, world.disk(id)] {
-        tokio::time::sleep(Duration::from_secs(70)).await;
+        sleep(Duration::from_secs(70)).await;
         let space = disk.space().unwrap();
         disk.set_capacity(space.total_bytes - space.free_bytes);
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        sleep(Duration::from_secs(1)).await;
         let refused = member.propose(put("during", "1")).await;
         assert!(matches!(refused, Err(ProposeError::NoSpace)), "{refused:?}");
         disk.set_capacity(u64::MAX);
@@ -193,7 +194,7 @@ async fn separate_wal_volume_is_checked_independently() {
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let wait = async {
         while !holds() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            sleep(Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(60), wait)
@@ -231,7 +232,7 @@ async fn full_follower_disk_does_not_affect_other_members() {
     assert!(matches!(refused, ProposeError::NoSpace), "{refused}");
 
     // A long time later the others still go on, and the follower still serves reads.
-    tokio::time::sleep(Duration::from_secs(100)).await;
+    sleep(Duration::from_secs(100)).await;
     assert_eq!(world.leader().await, leader, "nobody stood for election");
     for number in 0..20 {
         leading
@@ -282,7 +283,7 @@ async fn follower_with_full_disk_does_not_count_towards_quorum() {
         .unwrap();
     let (leading, full) = (world.member(leader), world.member(follower));
     let disk = world.disk(follower);
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    sleep(Duration::from_secs(2)).await;
     let space = disk.space().unwrap();
     disk.set_capacity(space.total_bytes - space.free_bytes);
     let mut written = 0;
@@ -311,4 +312,58 @@ async fn follower_with_full_disk_does_not_count_towards_quorum() {
             Some(64 * 1024)
         );
     }
+}
+
+/// Lets other files take all free space.
+fn exhaust(disk: &MemDisk) {
+    let space = disk.space().unwrap();
+    disk.set_capacity(space.total_bytes - space.free_bytes);
+}
+
+/// The last checkpoint and the log after it suffice, so the transfer needs no free space.
+#[tokio::test(start_paused = true)]
+async fn full_member_sends_snapshot() {
+    let world = TestCluster::new(3);
+    world.start_all().await;
+    let id = world.leader().await;
+    let (leader, late) = (
+        world.member(id),
+        world.ids().into_iter().find(|other| *other != id).unwrap(),
+    );
+    world.isolate(late, true);
+    drop_log(&leader).await;
+    leader.propose(put("unsaved", "1")).await.unwrap();
+    for id in world.ids().into_iter().filter(|id| *id != late) {
+        exhaust(world.disk(id));
+    }
+    sleep(Duration::from_secs(1)).await;
+    world.isolate(late, false);
+    until("the follower catches up", || {
+        world.member(late).view().get(b"unsaved").is_some()
+    })
+    .await;
+}
+
+/// A follower whose WAL volume stays full continues in the files that it purges.
+#[tokio::test(start_paused = true)]
+async fn follower_with_full_wal_volume_reuses_its_files() {
+    let mut world = TestCluster::new(3);
+    world.wal_disks = world.ids().into_iter().map(|id| (id, MemDisk::new())).collect();
+    world.start_all().await;
+    let id = world.leader().await;
+    let follower = world.ids().into_iter().find(|other| *other != id).unwrap();
+    let (leader, full) = (world.member(id), world.member(follower));
+    sleep(Duration::from_secs(1)).await;
+    exhaust(&world.wal_disks[&follower]);
+    let command = put("key", &noise(0, 256 * 1024));
+    while !full.log_waits_for_room() {
+        leader.propose(command.clone()).await.unwrap();
+    }
+    for _ in 0..60 {
+        leader.propose(command.clone()).await.unwrap();
+    }
+    until("the follower catches up", || {
+        !full.log_waits_for_room() && full.view().revision() == leader.view().revision()
+    })
+    .await;
 }

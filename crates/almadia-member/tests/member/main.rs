@@ -28,6 +28,7 @@ mod new_voter;
 mod once;
 mod overview;
 mod power_loss;
+mod random_fills;
 mod reconcile;
 mod restore;
 mod retention;

@@ -1,0 +1,71 @@
+//! Purges the log as far as the checkpoints, lagging members and the free space allow.
+
+use super::Maintenance;
+use super::retention::{LogRetention, LogUsage};
+use almadia_command::LogIndex;
+use almadia_consensus::ConsensusStopped;
+use almadia_store::disk::DiskStore;
+
+impl Maintenance {
+    /// Purges the log. `previous` is the second most recent regular checkpoint. Eviction checkpoints are more frequent
+    /// and are ignored, so that they do not shorten the log available to lagging followers.
+    pub(super) async fn purge(
+        &self,
+        previous: LogIndex,
+        retention: &mut LogRetention,
+        log_is_short: bool,
+    ) -> Result<(), ConsensusStopped> {
+        let progress = self.consensus.progress();
+        retention.sample(progress.purged, progress.last, self.wal.counters().bytes);
+        let purgeable = self.keeper.run(move |keeper: &mut DiskStore| {
+            // A log that cannot grow gets no further checkpoint, which would release the previous one.
+            if log_is_short && let Err(error) = keeper.release_previous() {
+                tracing::debug!(%error, "failed to release the previous checkpoint");
+            }
+            keeper.purgeable()
+        });
+        let Ok((index, _)) = purgeable.await else {
+            return Ok(());
+        };
+        let (usage, replicated) = (self.log_usage(progress.applied), self.consensus.replicated());
+        let usual = previous.min(retention.purgeable(usage, replicated.iter().map(|(_, last)| *last)));
+        // A late follower then gets a snapshot; that is better than a log that cannot continue.
+        let unneeded = if self.wal.waits_for_room() || self.gate.rejects_all_writes() {
+            progress.applied
+        } else if self.gate.is_disk_low() {
+            usual.max(retention.purgeable_when_full(usage, &replicated, self.wal.next_spare_bytes()))
+        } else {
+            usual
+        };
+        retention.note_replicated(replicated);
+        let upto = index.min(unneeded);
+        assert!(
+            upto <= index && upto <= progress.applied,
+            "only entries that are applied and in both kept checkpoints are purged"
+        );
+        if upto > progress.purged {
+            self.unblock_wal(upto);
+            self.consensus.purge(upto).await?;
+        }
+        Ok(())
+    }
+
+    /// Purges a full WAL directly, because Raft handles no purge while it waits for that WAL to save a vote.
+    fn unblock_wal(&self, upto: LogIndex) {
+        if self.wal.waits_for_room()
+            && self.consensus.replicated().is_empty()
+            && let Some(upto) = self.wal.log_id_at(upto)
+        {
+            self.wal.purge_to(upto);
+        }
+    }
+
+    fn log_usage(&self, applied: LogIndex) -> LogUsage {
+        LogUsage {
+            applied,
+            snapshot_bytes: self.sizes.disk_bytes.get(),
+            free_bytes: self.disk.wal_space().map_or(u64::MAX, |space| space.free_bytes),
+            transferred: self.consensus.purgeable(),
+        }
+    }
+}
