@@ -2,6 +2,7 @@
 //!
 //! Only consensus writes to the log. Other components can read it and close it.
 
+use crate::access::unapplied;
 use crate::gate::SpaceGate;
 use crate::log_dump::LogPage;
 use crate::maintenance::SizeMetrics;
@@ -85,6 +86,23 @@ impl MemberStorage {
             .keeper
             .run(move |_| crate::log_dump::read(&wal, from, limit, committed));
         read.await.map_err(|gone| gone.to_string())?
+    }
+
+    /// Runs [`unapplied::find_restriction`] on the storage thread.
+    pub(crate) async fn find_restriction(
+        &self,
+        applied: LogIndex,
+        is_auth_enabled: bool,
+    ) -> Result<Option<LogIndex>, String> {
+        // Usually there is nothing to read, and a stalled storage thread must not delay that answer.
+        if self.wal.first_last().is_none_or(|(_, last)| last <= applied) {
+            return Ok(None);
+        }
+        let wal = self.wal.clone();
+        let found = self.keeper.run(move |_| {
+            unapplied::find_restriction(&wal, applied, is_auth_enabled).map_err(|error| error.to_string())
+        });
+        found.await.map_err(|gone| gone.to_string())?
     }
 
     pub(crate) fn close_log(&self) {

@@ -6,7 +6,7 @@
 //! - It has caught up with the leader.
 //! - The leader has the same users and roles, or has authentication disabled.
 //! - It has joined the cluster before and finds no leader, or leads but cannot commit. Recovery from a lost quorum
-//!   needs its snapshot.
+//!   needs its snapshot. Its log must have no unapplied entry that withdraws access.
 
 use super::leader_check::AuthVersion;
 use crate::leader::{LeaderRequestKind, LeaderResponseKind};
@@ -114,6 +114,28 @@ impl Member {
         let mut members = applied.iter().flat_map(|applied| &applied.members);
         members.any(|member| member.id == self.id() && has_started(member))
     }
+
+    /// Returns whether the log may have an unapplied entry that withdraws access, and logs the reason if so.
+    async fn may_lack_restriction(&self) -> bool {
+        let view = self.view();
+        let found = self
+            .inner
+            .storage
+            .find_restriction(view.applied().0, view.auth().is_enabled());
+        match found.await {
+            Ok(None) => return false,
+            Ok(Some(index)) => tracing::warn!(
+                %index,
+                "the log has an unconfirmed change of authentication; rejecting requests that need a permission. \
+                 Start the other members, or use --force-new-cluster if they are lost"
+            ),
+            Err(error) => tracing::warn!(
+                %error,
+                "failed to read the unapplied log entries; rejecting requests that need a permission"
+            ),
+        }
+        true
+    }
 }
 
 /// Updates the [`AuthState`] from the member's start until it has matched the leader.
@@ -121,17 +143,21 @@ pub(crate) async fn track(member: Member) {
     let state = &member.inner.auth_state;
     let matched = async {
         let mut leader_seen_at = Instant::now();
+        // The applied index at which the log was searched. Entries that this member appends itself are not acknowledged
+        // before it commits them, and all others come from a leader.
+        let mut checked_at = None;
         while !member.has_recovered() {
+            let applied = member.view().applied().0;
             if member.can_catch_up() {
                 state.is_isolated_with_data.store(false, Ordering::Release);
                 if member.matches_leader().await == Some(true) {
                     return;
                 }
-                leader_seen_at = Instant::now();
-            } else if leader_seen_at.elapsed() >= LEADERLESS_MIN {
-                state
-                    .is_isolated_with_data
-                    .store(member.has_applied_own_join(), Ordering::Release);
+                (leader_seen_at, checked_at) = (Instant::now(), None);
+            } else if leader_seen_at.elapsed() >= LEADERLESS_MIN && checked_at != Some(applied) {
+                checked_at = Some(applied);
+                let is_trusted = member.has_applied_own_join() && !member.may_lack_restriction().await;
+                state.is_isolated_with_data.store(is_trusted, Ordering::Release);
             }
             sleep(POLL_INTERVAL).await;
         }

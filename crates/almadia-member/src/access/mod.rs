@@ -7,6 +7,7 @@
 pub(crate) mod auth_state;
 pub(crate) mod leader_check;
 mod requirement;
+pub(crate) mod unapplied;
 
 pub use requirement::Requirement;
 

@@ -5,7 +5,7 @@ mod routes;
 mod streams;
 mod transport;
 
-use almadia_command::{Author, MemberId};
+use almadia_command::{AuthChangeKind, Author, MemberId, RoleName};
 use cluster::{Cluster, Tokens};
 use futures_util::future::join_all;
 use routes::{RequiredPrivilege, Route, rpc};
@@ -239,6 +239,44 @@ async fn partitioned_member_enforces_auth_and_serves_snapshots() {
         snapshot(&cluster, id, Some(&tokens.root)).await.unwrap();
         check_all(&cluster, id, &tokens).await;
     }
+}
+
+/// Restarts the follower without its peers, and without the record that its last entry is committed.
+async fn restart_alone_after_power_loss(cluster: &Cluster) {
+    let (world, id) = (&cluster.world, cluster.follower);
+    world.isolate(id, true);
+    world.crash(id).await;
+    world.disk(id).flip_bit("wal/COMMITTED", 0, 0);
+    let member = world.start(id).await;
+    sleep(Duration::from_secs(3)).await;
+    assert_ne!(member.view().auth(), cluster.leader.view().auth());
+}
+
+#[tokio::test(start_paused = true)]
+async fn auth_is_enforced_after_power_loss_without_quorum() {
+    for missed in [MissedChange::Enabling, MissedChange::Revocation] {
+        let cluster = Cluster::start().await;
+        let (tokens, id) = (cluster.enable().await, cluster.follower);
+        if missed == MissedChange::Revocation {
+            cluster.revoke().await;
+        }
+        restart_alone_after_power_loss(&cluster).await;
+        check_all(&cluster, id, &tokens).await;
+        cluster.world.isolate(id, false);
+        snapshot(&cluster, id, Some(&tokens.root)).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unapplied_change_that_withdraws_no_access_allows_snapshots() {
+    let (cluster, tokens) = protected().await;
+    cluster
+        .change(AuthChangeKind::RoleAdd(RoleName { name: "y".into() }))
+        .await;
+    restart_alone_after_power_loss(&cluster).await;
+    snapshot(&cluster, cluster.follower, Some(&tokens.root))
+        .await
+        .unwrap();
 }
 
 #[tokio::test(start_paused = true)]
