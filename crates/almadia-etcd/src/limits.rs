@@ -84,12 +84,12 @@ fn is_in_reserve(used: usize, max: usize) -> bool {
 }
 
 /// Returns whether a tenant that has `held` items may take one more.
-fn may_take(held: usize, used: usize, max: usize) -> bool {
+pub(crate) fn may_take(held: usize, used: usize, max: usize) -> bool {
     !is_in_reserve(used, max) || held * RESERVE_FRACTION < max.saturating_sub(used)
 }
 
 /// Decrements a tenant's count, and removes the entry at zero.
-fn release(counts: &mut BTreeMap<u64, usize>, tenant: u64) {
+pub(crate) fn release(counts: &mut BTreeMap<u64, usize>, tenant: u64) {
     if let Some(count @ 2..) = counts.remove(&tenant) {
         counts.insert(tenant, count - 1);
     }

@@ -8,7 +8,6 @@ use crate::context::{Call, ServiceContext};
 use crate::error::ApiError;
 use crate::http as web;
 use crate::http::startup::{self, StartupStatus};
-use crate::limits::Slot;
 use crate::metrics::{MethodMetrics, Metrics};
 use crate::proto::METHODS;
 use crate::services::{
@@ -21,6 +20,7 @@ use crate::transport::activity::{InFlightRequests, WorkGuard, in_flight};
 use crate::transport::connection::ConnectionSettings;
 use crate::transport::connection_info::ServedProtocols;
 use crate::transport::connection_table::ConnectionTable;
+use crate::transport::stream_limit::{StreamLimit, TenantStream};
 use crate::transport::wire::is_grpc;
 use almadia_member::Phase;
 use std::convert::Infallible;
@@ -52,6 +52,7 @@ struct ServiceState<B> {
     version_json: String,
     metrics: Arc<Metrics>,
     connections: ConnectionTable,
+    stream_limit: StreamLimit,
     tracer: Option<Arc<dyn Tracer>>,
 }
 
@@ -89,6 +90,7 @@ impl<B: Backend> ApiService<B> {
             startup: status,
             version_json: web::version_json(&config.version, &config.storage_version),
             connections: ConnectionTable::new(&config.limits, metrics.bounds.clone()),
+            stream_limit: StreamLimit::new(config.limits.requests_max, metrics.bounds.clone()),
             metrics,
             tracer,
         };
@@ -101,8 +103,15 @@ impl<B: Backend> ApiService<B> {
     /// Starts serving the member. Later calls have no effect.
     pub fn start(&self, backend: Arc<B>, config: Config) {
         let (metrics, connections) = (Arc::clone(&self.state.metrics), self.state.connections.clone());
-        let tracer = self.state.tracer.clone();
-        let shared = Arc::new(ServiceContext::new(backend, config, metrics, connections, tracer));
+        let (stream_limit, tracer) = (self.state.stream_limit.clone(), self.state.tracer.clone());
+        let shared = Arc::new(ServiceContext::new(
+            backend,
+            config,
+            metrics,
+            connections,
+            stream_limit,
+            tracer,
+        ));
         crate::http::console::process_stats::offer(&shared);
         let _ = self.state.shared.set(shared);
     }
@@ -114,7 +123,7 @@ impl<B: Backend> ApiService<B> {
 
     /// Returns the protocol settings for connections.
     pub(crate) fn protocol(&self, config: &Config) -> ConnectionSettings {
-        ConnectionSettings::new(config, self.state.metrics.bounds.clone())
+        ConnectionSettings::new(config, self.state.stream_limit.clone())
     }
 
     /// Returns the open connections.
@@ -263,7 +272,7 @@ async fn answer<B: Backend>(
 }
 
 /// A call, and its slot if it is a stream that needs one.
-type AdmittedCall = (Call, Option<Slot>);
+type AdmittedCall = (Call, Option<TenantStream>);
 
 /// Counts and admits a request, and frees its headers.
 fn begin<B: Backend>(

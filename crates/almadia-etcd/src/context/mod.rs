@@ -26,7 +26,7 @@ use crate::backend::{Backend, FaultSwitch};
 use crate::config::Config;
 use crate::error::ApiError;
 use crate::http::console::broadcaster::Broadcaster;
-use crate::limits::{HistorySlots, LeaseLimit, PendingGrant, Slot, SlotPool};
+use crate::limits::{HistorySlots, LeaseLimit, PendingGrant, SlotPool};
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::{self, CompletedRequest, SlowLog};
@@ -36,9 +36,9 @@ use crate::transport::connection_table::ConnectionTable;
 use crate::transport::message_reader::MessageBounds;
 use crate::transport::pacer::Pacer;
 use crate::transport::response_budget::ResponseBudget;
+use crate::transport::stream_limit::{StreamLimit, TenantStream};
 use crate::usage::RecentRequests;
 use almadia_command::{LeaseId, Revision, Term};
-use almadia_metrics::Gauge;
 use almadia_store::View;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -65,8 +65,7 @@ pub(crate) struct ServiceContext<B> {
     pub(crate) budget: Arc<ResponseBudget>,
     pub(crate) pacer: Pacer,
     pub(crate) watch_slots: SlotPool,
-    /// The open streams of tenants and of unauthenticated clients.
-    stream_slots: SlotPool,
+    stream_limit: StreamLimit,
     lease_limit: LeaseLimit,
     pub(crate) history_slots: HistorySlots,
     pub(crate) watch_backlog: Arc<TotalBacklog>,
@@ -88,6 +87,7 @@ impl<B: Backend> ServiceContext<B> {
         mut config: Config,
         metrics: Arc<Metrics>,
         connections: ConnectionTable,
+        stream_limit: StreamLimit,
         tracer: Option<Arc<dyn Tracer>>,
     ) -> Self {
         let bounds = &metrics.bounds;
@@ -97,11 +97,6 @@ impl<B: Backend> ServiceContext<B> {
             config.limits.watches_max,
             bounds.watches.clone(),
             bounds.watches_refused.clone(),
-        );
-        let stream_slots = SlotPool::new(
-            config.limits.requests_max,
-            Gauge::default(),
-            bounds.requests_refused.clone(),
         );
         let budget = Arc::new(ResponseBudget::new(
             config.limits.answer_bytes_max,
@@ -132,7 +127,7 @@ impl<B: Backend> ServiceContext<B> {
                 tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers()),
             ),
             watch_slots,
-            stream_slots,
+            stream_limit,
             history_slots,
             watch_backlog: Arc::default(),
             exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
@@ -242,7 +237,7 @@ impl<B: Backend> ServiceContext<B> {
 
     /// Counts a stream towards its user's share of all requests. Unauthenticated clients count as one user. Root needs no
     /// slot, and neither does anyone while authentication is disabled.
-    pub(crate) fn admit_stream(&self, caller: &Caller) -> Result<Option<Slot>, ApiError> {
+    pub(crate) fn admit_stream(&self, caller: &Caller) -> Result<Option<TenantStream>, ApiError> {
         let view = self.backend.unchecked.view();
         let tenant = match self.actor(caller, &view) {
             Ok(Some(actor)) => self.tenant(Some(&actor)),
@@ -251,9 +246,12 @@ impl<B: Backend> ServiceContext<B> {
                 .is_enabled()
                 .then(|| caller.principal(None).client.user),
         };
-        let take = |tenant| self.stream_slots.take(Some(tenant));
         tenant
-            .map(|tenant| take(tenant).ok_or(ApiError::TooManyRequests))
+            .map(|tenant| {
+                self.stream_limit
+                    .attribute(tenant)
+                    .ok_or(ApiError::TooManyRequests)
+            })
             .transpose()
     }
 

@@ -12,7 +12,6 @@ use super::request_kind::{is_open_ended, is_probe};
 use super::stream_limit::StreamLimit;
 use crate::config::Config;
 use crate::error::ApiError;
-use crate::metrics::LimitMetrics;
 use crate::transport::coalesce::Coalesced;
 use crate::transport::connection_info::{CertificateName, RemoteAddress};
 use crate::transport::wire::is_grpc;
@@ -70,9 +69,8 @@ pub(crate) struct ConnectionSettings {
 
 impl ConnectionSettings {
     /// Builds the protocol settings from the configuration.
-    pub(crate) fn new(config: &Config, metrics: LimitMetrics) -> Self {
+    pub(crate) fn new(config: &Config, stream_limit: StreamLimit) -> Self {
         let limits = &config.limits;
-        let stream_limit = StreamLimit::new(limits.requests_max, metrics);
         let mut builder = auto::Builder::new(stream_limit.clone());
         let header_bytes = usize::try_from(limits.header_bytes_max).unwrap_or(usize::MAX);
         // Slow headers are cut by `IdleTimer`: hyper's own timer would also close a connection that rests between requests.

@@ -21,6 +21,6 @@ mod resets;
 pub(crate) mod response_budget;
 pub(crate) mod single_chunk;
 pub(crate) mod stream;
-mod stream_limit;
+pub(crate) mod stream_limit;
 pub(crate) mod wake_flag;
 pub(crate) mod wire;

@@ -1,13 +1,15 @@
-//! Limits the total number of HTTP/2 streams across connections.
+//! Limits the total number of HTTP/2 streams across connections, and each tenant's share.
 //!
 //! A stream counts until its response has been read. As in etcd, one connection may have many streams, so this limit is
 //! what bounds memory use.
 
+use crate::limits::{may_take, release};
 use crate::metrics::LimitMetrics;
 use futures_util::FutureExt as _;
 use hyper::rt::Executor;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Minimum interval between warnings about the stream limit.
@@ -18,12 +20,14 @@ const PROBE_STREAMS_MAX: usize = 256;
 
 /// The global stream limit. It spawns the stream tasks in order to track their completion. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct StreamLimit(Arc<Inner>);
+pub(crate) struct StreamLimit(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     max: usize,
     open: AtomicUsize,
+    /// The number of streaming calls of each tenant.
+    by_tenant: Mutex<BTreeMap<u64, usize>>,
     warned: Mutex<Option<Instant>>,
     metrics: LimitMetrics,
 }
@@ -31,12 +35,19 @@ struct Inner {
 /// Guard for an open stream.
 struct StreamPermit(StreamLimit);
 
+/// Guard for a streaming call that counts towards its tenant's share.
+pub(crate) struct TenantStream {
+    limit: StreamLimit,
+    tenant: u64,
+}
+
 impl StreamLimit {
     /// Creates a limit of `max` streams.
-    pub(super) fn new(max: usize, metrics: LimitMetrics) -> Self {
+    pub(crate) fn new(max: usize, metrics: LimitMetrics) -> Self {
         Self(Arc::new(Inner {
             max,
             open: AtomicUsize::new(0),
+            by_tenant: Mutex::default(),
             warned: Mutex::default(),
             metrics,
         }))
@@ -62,6 +73,27 @@ impl StreamLimit {
         true
     }
 
+    /// Attributes an open stream to `tenant`. Returns `None` if the tenant has used up its share of the reserve.
+    pub(crate) fn attribute(&self, tenant: u64) -> Option<TenantStream> {
+        let mut by_tenant = self.by_tenant();
+        let held = by_tenant.get(&tenant).copied().unwrap_or(0);
+        // `open` includes this stream, and lacks the tenant's HTTP/1 streams.
+        let used = self.0.open.load(Ordering::Relaxed).saturating_sub(1).max(held);
+        if !may_take(held, used, self.0.max) {
+            self.0.metrics.requests_refused.inc();
+            return None;
+        }
+        by_tenant.insert(tenant, held + 1);
+        Some(TenantStream {
+            limit: self.clone(),
+            tenant,
+        })
+    }
+
+    fn by_tenant(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
+        self.0.by_tenant.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn enter(&self) -> StreamPermit {
         self.0.open.fetch_add(1, Ordering::Relaxed);
         StreamPermit(self.clone())
@@ -71,6 +103,12 @@ impl StreamLimit {
 impl Drop for StreamPermit {
     fn drop(&mut self) {
         self.0.0.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Drop for TenantStream {
+    fn drop(&mut self) {
+        release(&mut self.limit.by_tenant(), self.tenant);
     }
 }
 

@@ -40,3 +40,19 @@ async fn one_user_cannot_exhaust_streams() {
         guarded.root.get("a").await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn streams_of_root_do_not_shrink_the_reserve() {
+    let mut config = config();
+    config.limits.requests_max = REQUESTS_MAX;
+    let guarded = AuthFixture::with(config).await;
+    let mut streams = Vec::new();
+    for _ in 0..REQUESTS_MAX / 4 {
+        streams.push(open_stream(&guarded.root).await.unwrap());
+    }
+    while let Ok(stream) = open_stream(&guarded.ann).await {
+        streams.push(stream);
+    }
+    assert_eq!(streams.len(), REQUESTS_MAX / 8 * 7);
+    guarded.root.get("a").await.unwrap();
+}
