@@ -18,7 +18,7 @@ use almadia_disk::{Disk, DiskError, RealDisk};
 use almadia_identity::IDENT_FILE;
 use almadia_identity::InitialState;
 use almadia_identity::restore::MemberRestoreError;
-use listing::{DataDirContents, DataDirListing};
+use listing::{DataDirContents, DataDirListing, LOCK};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -79,6 +79,11 @@ pub fn restore<T>(
     write: impl FnOnce(&Arc<dyn Disk>) -> Result<T, MemberRestoreError>,
 ) -> Result<T, MemberRestoreError> {
     let _lock = RealDisk::open(root)?;
+    for name in [INCOMPLETE, COMPLETE] {
+        if DataDirListing::read(&root.join(name))?.is_unrelated() {
+            return Err(MemberRestoreError::NotEmpty(name.to_owned()));
+        }
+    }
     let listing = DataDirListing::read(root)?;
     match listing.contents() {
         DataDirContents::Staged => steps::run(root, &steps::move_in(root)?)?,
@@ -90,6 +95,16 @@ pub fn restore<T>(
         }
     }
     replace(root, write)
+}
+
+/// Removes the directory of a failed [`restore`] if it contains only the lock file. Errors are ignored.
+pub fn remove_if_empty(root: &Path) {
+    if let Ok(_lock) = RealDisk::open(root)
+        && DataDirListing::read(root).is_ok_and(|listing| listing.names().eq([LOCK]))
+    {
+        let _ = std::fs::remove_file(root.join(LOCK));
+    }
+    let _ = std::fs::remove_dir(root);
 }
 
 fn replace<T>(

@@ -148,6 +148,12 @@ impl DataDirListing {
         data
     }
 
+    /// Returns whether the directory has entries, but none that a member or a restore creates.
+    pub(super) fn is_unrelated(&self) -> bool {
+        let is_marked = self.has(LOCK) || self.has(MEMBER) || self.id_files().next().is_some();
+        !self.names.is_empty() && !is_marked && self.data().is_empty()
+    }
+
     /// Returns an entry showing that the directory is in use. Ignores unrelated subdirectories, as on a new volume.
     pub(super) fn first_in_use(&self) -> Option<&str> {
         let file = self.files.iter().map(String::as_str).find(|name| *name != LOCK);

@@ -192,6 +192,29 @@ fn etcd_files_next_to_unmarked_data_are_rejected() {
 }
 
 #[test]
+fn restore_keeps_unrelated_directory_with_a_staging_name() {
+    for name in [INCOMPLETE, COMPLETE] {
+        let directory = empty();
+        let file = directory.path().join(name).join("notes");
+        put(&file, "mine");
+        let refused = restore(directory.path(), writing("new"));
+        assert!(matches!(refused, Err(MemberRestoreError::NotEmpty(found)) if found == name));
+        assert!(file.exists());
+    }
+}
+
+#[test]
+fn cleanup_after_failed_restore_removes_only_an_empty_directory() {
+    let directory = empty();
+    for (name, file, remains) in [("a", LOCK, false), ("b", "photos/1", true)] {
+        let root = directory.path().join(name);
+        put(&root.join(file), "");
+        remove_if_empty(&root);
+        assert_eq!([root.exists(), root.join(file).exists()], [remains; 2]);
+    }
+}
+
+#[test]
 fn failed_import_changes_nothing() {
     let directory = marked("old");
     let root = directory.path();

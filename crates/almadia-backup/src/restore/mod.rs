@@ -6,6 +6,7 @@
 
 mod destination;
 mod report;
+mod scratch;
 
 use std::fs;
 
@@ -24,6 +25,7 @@ use almadia_identity::MEMBERS_MAX;
 use almadia_identity::Phase;
 use almadia_identity::{IDENT_FILE, Identity};
 use futures_util::future::join_all;
+use scratch::ScratchDirectory;
 use serde_json::{Value, json};
 
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -173,12 +175,10 @@ async fn restore_whole<T>(
     directory: &Path,
     restore: impl AsyncFnOnce(RestoreArguments, &Path) -> Result<(Value, T), CommandError>,
 ) -> Result<(Report, T), CommandError> {
-    let scratch = directory.with_added_extension("restoring");
+    let scratch_directory =
+        ScratchDirectory::create(directory).map_err(cannot_use(directory.parent().unwrap_or(directory)))?;
+    let scratch = scratch_directory.path();
     let cannot = cannot_use(&scratch);
-    if scratch.exists() {
-        fs::remove_dir_all(&scratch).map_err(&cannot)?;
-    }
-    almadia_disk::create_directories(&scratch, 0o700).map_err(&cannot)?;
     let outcome = async {
         let data_dir = scratch.join(".data");
         let staged = RestoreArguments {
@@ -195,7 +195,7 @@ async fn restore_whole<T>(
         ))
     }
     .await;
-    fs::remove_dir_all(&scratch).map_err(cannot)?;
+    scratch_directory.remove().map_err(cannot)?;
     outcome
 }
 

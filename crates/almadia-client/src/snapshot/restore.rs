@@ -177,8 +177,7 @@ fn write_directory(
         restore_with(disk, revision, wishes, |beginning| unpack(disk, beginning))
     });
     if is_new && matches!(restored, Err(MemberRestoreError::Backup(_))) {
-        // Only the first error matters.
-        let _ = std::fs::remove_dir_all(&arguments.data_dir);
+        almadia_data_dir::remove_if_empty(&arguments.data_dir);
     }
     let mut restored = restored.map_err(|error| match error {
         MemberRestoreError::NotEmpty(_) => {

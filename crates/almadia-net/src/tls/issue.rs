@@ -182,7 +182,8 @@ pub fn save(path: &Path, text: &str, is_secret: bool, replace: bool) -> Result<(
         });
     }
     let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".new");
+    // A leftover is deleted, so the name must not be one that an operator would choose.
+    name.push(".almadia-tmp");
     let new = path.with_file_name(name);
     let _ = std::fs::remove_file(&new);
     let mode = if is_secret { 0o600 } else { 0o644 };

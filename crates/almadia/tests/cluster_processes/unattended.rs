@@ -97,10 +97,11 @@ fn only_first_member_of_empty_cluster_restores_newest_backup() {
             .contains("the cluster already exists")
     );
     assert!(!data.exists());
-    // Simulates the leftovers of a killed restore.
+    // The directory may be left by a killed restore of an earlier release, or belong to the operator.
     std::fs::create_dir_all(root.join("restored.restoring/.data")).unwrap();
     std::fs::write(root.join("restored.restoring/.data/half"), "").unwrap();
     assert!(in_set("a-0", &[Phase::Starting, Phase::Founding]).contains("with 3 keys"));
+    assert!(root.join("restored.restoring/.data/half").exists());
     assert!(in_set("a-0", &[]).contains("has data"));
     assert!(failed(&run(&deployment, &restore)).contains("is not empty"));
 }
