@@ -31,9 +31,9 @@ pub enum AutoCompaction {
     /// Never compacts.
     #[default]
     Off,
-    /// Compacts revisions older than this duration.
+    /// Compacts revisions older than this duration, and newer ones if they are about to fill the memory budget.
     Age(Duration),
-    /// Retains this number of revisions.
+    /// Retains this number of revisions, or fewer if they are about to fill the memory budget.
     Revisions(i64),
     /// Compacts the older half of the history when it is about to fill the volume or the memory budget, or keeps a
     /// snapshot from fitting on a follower.
@@ -63,13 +63,12 @@ impl CompactionSchedule {
         }
     }
 
-    /// Time until the next check; `None` when automatic compaction is off.
+    /// Time until the next check; `None` without a retention.
     fn pause(&self) -> Option<Duration> {
         match self.kind {
-            AutoCompaction::Off => None,
+            AutoCompaction::Off | AutoCompaction::WhenFull => None,
             AutoCompaction::Age(age) => Some(age.min(PERIOD_MAX) / LOOKS),
             AutoCompaction::Revisions(_) => Some(REVISION_PAUSE),
-            AutoCompaction::WhenFull => Some(FULL_PAUSE),
         }
     }
 
@@ -114,45 +113,63 @@ impl CompactionSchedule {
 
 /// Runs the compaction loop until the future is dropped.
 pub(crate) async fn run<B: Backend>(backend: Arc<B>, kind: AutoCompaction) {
+    if kind != AutoCompaction::Off {
+        tokio::join!(
+            compact_on_schedule(&*backend, kind),
+            compact_when_full(&*backend, kind)
+        );
+    }
+}
+
+async fn compact_on_schedule(backend: &impl Backend, kind: AutoCompaction) {
     let mut schedule = CompactionSchedule::new(kind, now());
-    let mut when_full = LowSpaceSchedule::default();
     while let Some(pause) = schedule.pause() {
         schedule.note(backend.view().revision());
         tokio::time::sleep(pause).await;
-        if !backend.status().is_leader {
-            continue;
-        }
-        let target = match kind {
-            AutoCompaction::WhenFull => when_full.due(&StorageUsage::of(&*backend)),
-            _ => schedule.due(backend.view().revision(), now()),
-        };
-        let Some(target) = target else {
-            continue;
-        };
-        let command = Command {
-            kind: Some(Kind::Compact(Compact {
-                revision: target.get(),
-                physical: false,
-            })),
-            actor: Some(Actor::internal()),
-        };
-        match backend.propose(command).await {
-            Ok(applied) => match applied.outcome.result {
-                Ok(_) | Err(Refusal::Compacted) => {
-                    schedule.done(target, now());
-                    tracing::info!(revision = target.get(), "completed automatic compaction");
-                }
-                Err(refusal) => {
-                    tracing::warn!(revision = target.get(), %refusal, "automatic compaction was rejected")
-                }
-            },
-            Err(error) => tracing::warn!(
-                revision = target.get(),
-                ?error,
-                "automatic compaction failed; will retry"
-            ),
+        if backend.status().is_leader
+            && let Some(target) = schedule.due(backend.view().revision(), now())
+            && compact(backend, target).await
+        {
+            schedule.done(target, now());
         }
     }
+}
+
+async fn compact_when_full(backend: &impl Backend, kind: AutoCompaction) {
+    let mut schedule = LowSpaceSchedule::new(kind != AutoCompaction::WhenFull);
+    loop {
+        tokio::time::sleep(FULL_PAUSE).await;
+        if backend.status().is_leader
+            && let Some(target) = schedule.due(&StorageUsage::of(backend))
+        {
+            compact(backend, target).await;
+        }
+    }
+}
+
+/// Proposes a compaction, logs its outcome, and returns whether the history is compacted up to `target`.
+async fn compact(backend: &impl Backend, target: Revision) -> bool {
+    let revision = target.get();
+    let command = Command {
+        kind: Some(Kind::Compact(Compact {
+            revision,
+            physical: false,
+        })),
+        actor: Some(Actor::internal()),
+    };
+    match backend
+        .propose(command)
+        .await
+        .map(|applied| applied.outcome.result)
+    {
+        Ok(Ok(_) | Err(Refusal::Compacted)) => {
+            tracing::info!(revision, "completed automatic compaction");
+            return true;
+        }
+        Ok(Err(refusal)) => tracing::warn!(revision, %refusal, "automatic compaction was rejected"),
+        Err(error) => tracing::warn!(revision, ?error, "automatic compaction failed; will retry"),
+    }
+    false
 }
 
 /// Reads tokio's clock, which tests can advance.

@@ -77,8 +77,12 @@ fn margin(limit: ResourceLimit, used: u64, max: u64) -> ResourcePressure {
 
 /// Checks a limit with hysteresis: once reached, it clears only when usage falls 1/16 below `max`.
 fn is_reached(used: u64, max: u64, was_reached: bool) -> bool {
-    let opens_below = if was_reached { max - max / 16 } else { max };
+    let opens_below = if was_reached { resume_below(max) } else { max };
     used >= opens_below
+}
+
+fn resume_below(max: u64) -> u64 {
+    max - max / 16
 }
 
 fn log_change(limit: ResourceLimit, is_reached: bool, is_index: bool, used: u64, max: u64) {
@@ -86,8 +90,9 @@ fn log_change(limit: ResourceLimit, is_reached: bool, is_index: bool, used: u64,
         (ResourceLimit::Memory, true) if is_index => tracing::error!(
             index_bytes = used,
             max_bytes = max,
-            "low on memory: the key index is close to the memory budget. Puts are rejected until \
-             you compact, delete keys, or raise --memory-budget-bytes"
+            resume_below_bytes = resume_below(max),
+            "low on memory: the key index is close to the memory budget. Puts are rejected until you delete keys \
+             or revoke leases and then compact to the current revision, or raise --memory-budget-bytes"
         ),
         (ResourceLimit::Memory, true) => tracing::error!(
             used_percent = used.saturating_mul(MEMORY_PERCENT) / max.max(1),

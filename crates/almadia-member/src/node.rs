@@ -158,7 +158,7 @@ pub enum NodeError {
     /// The store cannot be read.
     #[error("failed to open the store: {0}")]
     Store(#[from] StorageError),
-    /// The key index alone exceeds the memory budget.
+    /// The key index alone exceeds the memory budget. Never returned: such a member starts, and rejects puts.
     #[error(
         "the memory budget is {budget_bytes} bytes, but the key index alone needs {index_bytes} bytes; \
          set --memory-budget-bytes to {} or more",

@@ -71,7 +71,7 @@ pub enum ServerError {
     /// The member cannot bootstrap or join a cluster.
     #[error(transparent)]
     Founding(#[from] BootstrapError),
-    /// The keys alone exceed the memory budget.
+    /// The keys alone exceed the memory budget. Never returned: such a member starts, and rejects puts.
     #[error("{0}")]
     BudgetTooSmall(String),
     /// The log cannot be read.

@@ -72,15 +72,24 @@ impl StorageUsage {
     }
 }
 
-/// The schedule of [`super::AutoCompaction::WhenFull`]. It reads no clock and proposes nothing.
+/// The schedule of compactions for lack of space or memory. It reads no clock and proposes nothing.
 #[derive(Debug, Default)]
 pub(super) struct LowSpaceSchedule {
     /// The compacted revision whose space had been reclaimed at the last check. Disk sizes lag by up to one check, so
     /// only the next check can rely on them.
     reclaimed: Option<Revision>,
+    /// Whether a retention is configured. Only a lack of memory overrides it.
+    has_retention: bool,
 }
 
 impl LowSpaceSchedule {
+    pub(super) fn new(has_retention: bool) -> Self {
+        Self {
+            reclaimed: None,
+            has_retention,
+        }
+    }
+
     /// Returns the revision to compact to, if any: the middle of the history.
     pub(super) fn due(&mut self, usage: &StorageUsage) -> Option<Revision> {
         let reclaimed = (!usage.is_compacting && !usage.is_reclaiming).then_some(usage.compacted);
@@ -90,13 +99,19 @@ impl LowSpaceSchedule {
         }
         let cause = match usage.fills_memory() {
             true => "key history is about to exceed the memory budget",
-            false => usage.disk_cause().filter(|_| was_reclaimed)?,
+            false => usage
+                .disk_cause()
+                .filter(|_| was_reclaimed && !self.has_retention)?,
+        };
+        let advice = match self.has_retention {
+            true => "Raise --memory-budget-bytes to keep all history within --auto-compaction-retention",
+            false => "Set --auto-compaction-retention to control how much history is kept",
         };
         tracing::warn!(
             history_bytes = usage.history_bytes,
             free_bytes = usage.free_bytes,
             index_bytes = usage.index_bytes,
-            "{cause}; compacting the older half of the history. Set --auto-compaction-retention to control how much history is kept"
+            "{cause}; compacting the older half of the history. {advice}"
         );
         Some(Revision((usage.compacted.0 + 1).midpoint(usage.revision.0)))
     }
@@ -157,6 +172,14 @@ mod tests {
         };
         assert!(compacts(43) && compacts(6));
         assert!(!compacts(5) && !compacts(61));
+    }
+
+    #[test]
+    fn only_lack_of_memory_overrides_retention() {
+        let (mut schedule, mut usage) = (LowSpaceSchedule::new(true), disk(0, 70, 10));
+        assert_eq!([(); 3].map(|()| schedule.due(&usage)), [None; 3]);
+        (usage.index_bytes, usage.budget_bytes, usage.old_versions) = (76, 100, 1);
+        assert_eq!(schedule.due(&usage), Some(Revision(50)));
     }
 
     #[test]

@@ -84,10 +84,12 @@ pub(super) fn open(
         .map(|paging| paging.budget_bytes())
         .filter(|budget| *budget < index_bytes)
     {
-        return Err(NodeError::BudgetTooSmall {
-            budget_bytes,
+        // Deletions and a leader with a larger budget can cause this, and only a running member can compact.
+        warn!(
             index_bytes,
-        });
+            budget_bytes,
+            "the key index exceeds the memory budget; this member uses more memory than configured"
+        );
     }
     for damage in keeper.damages() {
         error!(%damage, "found a corrupt store file; recovering from the previous checkpoint and the WAL. Check the disk \

@@ -1,6 +1,6 @@
 //! Runs a member with more data than its memory budget.
 
-use crate::deployment::{Deployment, refused, succeeded};
+use crate::deployment::{Deployment, succeeded};
 use almadia_etcd::proto::etcdserverpb::kv_client::KvClient;
 use almadia_etcd::proto::etcdserverpb::{DeleteRangeRequest, RangeRequest};
 use std::time::Duration;
@@ -32,14 +32,6 @@ async fn filled() -> Deployment {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_serves_data_larger_than_budget_and_reports_limits() {
     let mut deployment = filled().await;
-    let mut too_small = deployment.cluster.command(0);
-    too_small.arg("--memory-budget-bytes=1000");
-    let said = refused(too_small).await;
-    assert!(
-        said.contains("the memory budget is 1000 bytes, but the key index alone needs"),
-        "{said}"
-    );
-
     deployment.cluster.start_all().unwrap();
     deployment.leader_above(0).await;
     let mut kv = KvClient::new(deployment.client(0).await.channel());
@@ -119,4 +111,40 @@ async fn history_over_budget_is_compacted_and_writes_continue() {
             .await
             .is_err_and(|error| error.contains("compacted"))
     );
+}
+
+/// Follows the log's advice. With a retention, the member compacts by itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_over_budget_starts_and_accepts_puts_after_deletion_and_compaction() {
+    for retention in ["0", "1h"] {
+        let flag = format!("--auto-compaction-retention={retention}");
+        let mut deployment = Deployment::planned_with(1, &[&flag]);
+        deployment.cluster.start_all().unwrap();
+        deployment.leader_above(0).await;
+        let (client, mut revision) = (deployment.client(0).await, 0);
+        for number in 0..3 {
+            revision = client.put(&format!("key/{}", value(number)), "").await.unwrap();
+        }
+        let backup = deployment.directory().join("backup");
+        succeeded(&deployment.almadia(&["snapshot", "save", backup.to_str().unwrap()]));
+        deployment.cluster.kill_all();
+
+        let mut smaller = deployment.cluster.command(0);
+        smaller.arg("--memory-budget-bytes=200000");
+        deployment.cluster.start_as(0, smaller).unwrap();
+        deployment.leader_above(0).await;
+        deployment
+            .says(0, "the key index exceeds the memory budget")
+            .await;
+        deployment.says(0, "then compact to the current revision").await;
+        let client = deployment.client(0).await;
+        client.put("new", "").await.unwrap_err();
+
+        succeeded(&deployment.almadia(&["del", "key/", "--prefix"]));
+        if retention == "0" {
+            succeeded(&deployment.almadia(&["compact", &(revision + 1).to_string()]));
+        }
+        deployment.says(0, "memory usage is below the limit again").await;
+        client.put("new", "").await.unwrap();
+    }
 }
