@@ -1,7 +1,7 @@
 //! Estimates the work of applying an entry, without doing that work.
 //!
 //! The unit is one visited key. The estimate depends on what this member has evicted, so it may decide where and when an
-//! entry is applied, but never its outcome.
+//! entry is applied, but never its outcome. `growth.rs` bounds the memory and the disk space.
 
 use crate::read;
 use crate::view::View;
@@ -9,6 +9,9 @@ use almadia_command::{Command, CompareTarget, Kind, LeaseId, OperationKind, Put,
 
 /// Cost of reading a value from disk, or of sorting by a value of unknown size.
 const VALUE_COST: u64 = 512;
+
+/// Number of bytes that are copied and hashed in the time of visiting one key.
+const COPIED_BYTES_PER_COST: u64 = 2048;
 
 /// Cost of a rare command that rebuilds or drops a table of unknown size.
 const ADMINISTRATIVE_COST: u64 = 1024;
@@ -34,7 +37,10 @@ impl View {
 }
 
 fn of_put(state: &View, put: &Put) -> u64 {
-    per_key(put.ignore_value && state.may_load(0))
+    if !put.ignore_value {
+        return 1;
+    }
+    per_key(state.may_load(0)) + state.live_bytes_of(&put.key).unwrap_or(0) / COPIED_BYTES_PER_COST
 }
 
 /// Returns the combined cost of both branches. The decoder limits the recursion depth.

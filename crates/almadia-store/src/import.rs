@@ -34,6 +34,12 @@ pub(crate) struct ImportTable {
     is_finished: bool,
 }
 
+impl ImportTable {
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.parts.iter().map(Bytes::len).sum()
+    }
+}
+
 impl MetadataTable for ImportTable {
     const SECTION: &'static str = "import";
 
@@ -117,7 +123,7 @@ fn add_part(state: &mut View, import: &Import, provenance: &[u8]) -> Result<(), 
     let table = &mut state.import;
     table.next_step += 1;
     table.parts.push(import.part.clone());
-    if table.parts.iter().map(Bytes::len).sum::<usize>() > BATCH_BYTES_MAX {
+    if table.buffered_bytes() > BATCH_BYTES_MAX {
         return Err(ImportRefusal::TooLarge);
     }
     if !import.is_last_part {

@@ -335,6 +335,14 @@ impl Store {
         view
     }
 
+    pub(crate) fn state(&self) -> &View {
+        &self.state
+    }
+
+    pub(crate) fn state_mut(&mut self) -> &mut View {
+        &mut self.state
+    }
+
     pub(crate) fn pager(&self) -> Option<Arc<Pager>> {
         self.state.paged.as_ref().map(|paged| paged.pager.clone())
     }

@@ -3,6 +3,7 @@
 //! The index always has every key and the metadata of every version. Eviction changes no result, so each member evicts
 //! at its own pace. `compaction.rs` evicts; this module divides the budget and reloads evicted records.
 
+mod backlog;
 mod borrowed;
 mod load;
 mod pager;
@@ -229,7 +230,9 @@ impl View {
         } else {
             0
         };
-        let revlog_bytes = paging.revlog_bytes_max(self.sizes.live_bytes);
+        let revlog_bytes = paging
+            .revlog_bytes_max(self.sizes.live_bytes)
+            .max(self.revlog_bytes);
         let cache_bytes = value_bytes.saturating_sub(revlog_bytes) / 4 * CACHE_QUARTERS;
         paged
             .pager
