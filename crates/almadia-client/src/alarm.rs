@@ -74,6 +74,15 @@ pub async fn raised(cluster: &Cluster) -> Result<Vec<AlarmMember>, CommandError>
     Ok(answer.alarms)
 }
 
+/// Like [`raised`], but omits the alarms that only report the disk of another member. etcd ignores `member_id`.
+pub(crate) async fn affecting(cluster: &Cluster, member_id: u64) -> Result<Vec<AlarmMember>, CommandError> {
+    let member = AlarmMember {
+        member_id,
+        ..AlarmMember::default()
+    };
+    Ok(act(cluster, AlarmAction::Get, &member).await?.alarms)
+}
+
 async fn act(
     cluster: &Cluster,
     action: AlarmAction,

@@ -92,7 +92,16 @@ async fn alarms(
         return Ok(Vec::new());
     }
     let addresses = serving.iter().map(|asked| asked.address.clone()).collect();
-    match alarm::raised(&cluster.at(addresses)).await {
+    // The probe of one member must not fail because of a peer's disk.
+    let probed = serving[0]
+        .answer
+        .as_ref()
+        .ok()
+        .and_then(|answer| answer.header.as_ref());
+    let member_id = probed
+        .filter(|_| serving.len() == 1)
+        .map_or(0, |header| header.member_id);
+    match alarm::affecting(&cluster.at(addresses), member_id).await {
         Err(_) if is_called_etcdctl() => {
             for asked in &mut serving {
                 asked.answer = Err("Unable to fetch the alarm list".to_owned());

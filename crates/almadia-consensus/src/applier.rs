@@ -3,12 +3,15 @@
 //! Entries are applied in order, in memory. Then the view is published, and then the outcomes of this member's own
 //! proposals are reported in one message. On the Raft thread it stops before an entry that would exceed
 //! [`RAFT_THREAD_COST_MAX`], and `state_machine.rs` hands the rest of the batch to the apply thread.
+//! It also stops before an entry for which the store lacks memory; see `back_pressure.rs`.
 
+use crate::back_pressure::{self, DelayedEntry};
 use crate::liveness::Liveness;
 use crate::membership::{decode_stored, encode_stored, list};
 use crate::membership_journal;
 use crate::metrics::{CommandTimer, RaftMetrics};
 use crate::raft::{Payload, RaftEntry, RaftLogId, RaftMembership, RaftStoredMembership, to_position};
+use crate::state_machine::CheckpointWriter;
 use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_command::{Entry, LogIndex, MemberId, Term, Ticket};
 use almadia_store::{Outcome, Store, UnreadableValueError};
@@ -87,6 +90,10 @@ pub(crate) struct PendingBatch {
     entries: Vec<RaftEntry>,
     applied_count: usize,
     result: AppliedBatch,
+    /// The number of entries whose result has been published.
+    published_count: usize,
+    /// The last entry that lacked memory.
+    delayed: Option<DelayedEntry>,
     started_at: Instant,
 }
 
@@ -96,6 +103,8 @@ impl PendingBatch {
         Self {
             entries,
             applied_count: 0,
+            published_count: 0,
+            delayed: None,
             result: AppliedBatch::default(),
             started_at: Instant::now(),
         }
@@ -137,7 +146,29 @@ impl Applier {
         }
     }
 
-    /// Applies as much of the batch as is allowed on `thread`. Waits only while a required value is being repaired.
+    /// Applies the rest of a batch on the apply thread, and waits for memory where necessary.
+    pub(crate) async fn finish(
+        &mut self,
+        batch: &mut PendingBatch,
+        writer: &CheckpointWriter,
+    ) -> io::Result<()> {
+        loop {
+            self.apply(batch, ApplyThread::Apply).await?;
+            let Some(entry) = batch.delayed.filter(|_| !batch.is_applied()) else {
+                return Ok(());
+            };
+            self.liveness.applies.finish();
+            let started_at = Instant::now();
+            if !back_pressure::wait_for_memory(&mut self.store, entry, writer, &self.liveness).await {
+                self.liveness.unapplied.start_skipping();
+                return Ok(());
+            }
+            self.metrics.apply_waits.note(started_at.elapsed());
+        }
+    }
+
+    /// Applies as much of the batch as is allowed on `thread` and fits into memory. Waits only while a required value is
+    /// being repaired.
     pub(crate) async fn apply(&mut self, batch: &mut PendingBatch, thread: ApplyThread) -> io::Result<()> {
         let is_limited = thread == ApplyThread::Raft && !Mutant::CostlyApplyOnRaftThread.is_planted();
         let mut total_cost: u64 = 0;
@@ -156,6 +187,19 @@ impl Applier {
                     total_cost = total_cost.saturating_add(cost);
                     if is_limited && total_cost > RAFT_THREAD_COST_MAX {
                         return Ok(());
+                    }
+                    let has_waited = batch.delayed.is_some_and(|delayed| delayed.index == index);
+                    if !has_waited && let Some(growth) = self.store.lacks_memory_for(&content.command) {
+                        if thread == ApplyThread::Raft {
+                            return Ok(());
+                        }
+                        let stores_data = content.command.kind.as_ref().is_some_and(almadia_store::stores);
+                        batch.delayed = Some(DelayedEntry {
+                            index,
+                            growth,
+                            stores_data,
+                        });
+                        break;
                     }
                     let started_at = Instant::now();
                     self.liveness.applies.begin(cost, started_at);
@@ -179,17 +223,26 @@ impl Applier {
             (batch.result.index, batch.result.term) = (index, term);
             batch.applied_count += 1;
         }
+        self.publish(batch, total_cost);
+        Ok(())
+    }
+
+    /// Publishes the entries that were applied since the last call, and reports their outcomes.
+    fn publish(&mut self, batch: &mut PendingBatch, total_cost: u64) {
+        let count = batch.applied_count - std::mem::replace(&mut batch.published_count, batch.applied_count);
+        if count == 0 {
+            return;
+        }
         // Publishing frees what the whole batch has replaced.
         self.liveness.applies.begin(total_cost, Instant::now());
         // The batch waits for this slice, so it only keeps pace with the batch's own writes. The rest is background work.
         let writes = total_cost.min(RAFT_THREAD_COST_MAX) / COST_PER_WRITE;
-        self.store
-            .compact_after_writes(batch.entries.len().max(writes as usize));
+        self.store.compact_after_writes(count.max(writes as usize));
         self.store.publish();
         self.metrics
-            .note_applied(batch.started_at, batch.result.index, batch.entries.len() as u64);
+            .note_applied(batch.started_at, batch.result.index, count as u64);
+        self.liveness.unapplied.applied(batch.result.index);
         self.sink.applied(std::mem::take(&mut batch.result));
-        Ok(())
     }
 
     /// Drops a bounded number of compacted versions and publishes the view. Returns true if more remain.

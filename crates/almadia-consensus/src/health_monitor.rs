@@ -2,12 +2,16 @@
 
 use crate::consensus::Consensus;
 use crate::error::ConsensusStopped;
+use crate::liveness::health::CheckpointHealth;
 use crate::liveness::{Health, HealthProblem, LeaderPlacement, Resources, TransferReason, health};
+use crate::metrics::RaftMetrics;
 use crate::raft_handle::RaftHandle;
+use crate::storage_thread::StorageHandle;
 use crate::transfer::transfer_to;
 use crate::voters::{has_healthy_majority_of_peers, responsive_voters, update_quorum_health};
 use almadia_command::Term;
 use almadia_command::planted::Mutant;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -20,6 +24,8 @@ const TRANSFER_RETRY: Duration = Duration::from_millis(500);
 /// Evaluates the health of one member. Call [`HealthMonitor::check`] every [`HealthMonitor::INTERVAL`].
 pub struct HealthMonitor {
     handle: RaftHandle,
+    keeper: StorageHandle,
+    metrics: Arc<RaftMetrics>,
     stalled_until: Option<Instant>,
     /// The term that `placement` has observed.
     term: Term,
@@ -34,6 +40,8 @@ impl HealthMonitor {
     /// Creates a monitor for this member.
     pub fn new(consensus: Consensus) -> Self {
         Self {
+            metrics: consensus.metrics().clone(),
+            keeper: consensus.keeper,
             handle: consensus.handle,
             stalled_until: None,
             term: Term(0),
@@ -67,18 +75,43 @@ impl HealthMonitor {
         let is_stalled = self.stalled_until.is_some_and(|until| now < until);
         let has_stopped_applying =
             health::is_stalled(liveness.applies.overdue(), quorum) && !Mutant::ApplyStallIgnored.is_planted();
+        let checkpoints = self.checkpoint_health(resources);
+        let checkpoint_problem = checkpoints.problem(quorum);
+        let view = self.handle.view();
+        let is_half_full = view.backlog_bytes() > view.backlog_bytes_max() / 2;
         let updated = Health {
             unsynced_age,
             sync_latency,
             low_on_space: resources.low_on_space,
             low_on_memory: resources.low_on_memory,
-            problem: match has_stopped_applying && !is_stalled {
-                true => Some(HealthProblem::ApplyStalled),
-                false => health::problem(is_stalled, resources, quorum),
+            problem: match health::problem(is_stalled, resources, quorum) {
+                _ if has_stopped_applying && !is_stalled => Some(HealthProblem::ApplyStalled),
+                of_wal @ Some(HealthProblem::DiskFull | HealthProblem::DiskStalled) => of_wal,
+                shortage => checkpoint_problem.or(shortage),
             },
+            cannot_write: resources.out_of_space || checkpoints.failure.or(checkpoint_problem).is_some(),
+            checkpoints_lag: checkpoints.lags(),
+            is_backlogged: checkpoints.failure.is_some()
+                && (is_half_full || !checkpoints.apply_wait.is_zero()),
             ..Health::default()
         };
         liveness.set_health(updated, resources.declines_leadership)
+    }
+
+    fn checkpoint_health(&self, resources: Resources) -> CheckpointHealth {
+        let checkpoints = &self.handle.liveness.checkpoints;
+        let full = resources
+            .data_volume_full
+            .then_some(HealthProblem::DataVolumeFull);
+        CheckpointHealth {
+            failure: checkpoints.failure().or(full),
+            apply_wait: checkpoints.apply_wait().unwrap_or_default(),
+            // Loading a snapshot is one job, whose duration grows with the store.
+            busy_for: match self.metrics.installing.get() {
+                0 => self.keeper.busy_for(),
+                _ => Duration::ZERO,
+            },
+        }
     }
 
     async fn place_leader(&mut self, term: Term, health: &Health) -> Result<(), ConsensusStopped> {

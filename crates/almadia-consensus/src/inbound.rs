@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 /// Receives batches of entries and acknowledges each once it is persisted, until either side closes or this member starts to
-/// reject entries. While too much is unsynced, batches wait in the pipe.
+/// reject entries. While too much is unsynced or unapplied, batches wait in the pipe.
 pub async fn serve_append(
     raft: Raft,
     liveness: Arc<Liveness>,
@@ -45,7 +45,7 @@ pub async fn serve_append(
         move |(mut receive, mut rejects_entries, liveness, served)| async move {
             let next_batch = async {
                 let frame: Bytes = receive.recv().await?;
-                liveness.syncs.wait_for_capacity().await;
+                liveness.wait_to_accept_entries().await;
                 Some(frame)
             };
             let frame = tokio::select! {

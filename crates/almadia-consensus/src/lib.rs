@@ -53,6 +53,7 @@
 //! log).
 
 mod applier;
+mod back_pressure;
 mod background;
 mod batch_delay;
 mod change;
@@ -84,6 +85,7 @@ mod raft_handle;
 mod read_index;
 mod read_rounds;
 mod released;
+mod replay;
 mod rng;
 mod rollback;
 mod saved_term;

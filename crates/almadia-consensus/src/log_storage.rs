@@ -15,11 +15,12 @@ use almadia_command::planted::{Bug, planted};
 use almadia_wal::{Entry, LogId, Vote, Wal, WalError};
 use futures_util::{Stream, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use openraft::{OptionalSend, RaftLogReader};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -36,6 +37,9 @@ pub struct LogStorage {
     metrics: Arc<RaftMetrics>,
     liveness: Arc<Liveness>,
     file_reader: Option<Handle>,
+    /// Set while openraft loads its state after the [replay](crate::replay). It then gets no commit index, so that it
+    /// applies nothing, and no commands, because it only searches the log for terms and memberships.
+    pub(crate) is_loading: Arc<AtomicBool>,
 }
 
 impl LogStorage {
@@ -57,6 +61,7 @@ impl LogStorage {
             metrics,
             liveness,
             file_reader: None,
+            is_loading: Arc::default(),
         }
     }
 
@@ -103,6 +108,13 @@ fn from_entries(entries: Result<Vec<Entry>, WalError>) -> Result<Vec<RaftEntry>,
     entries
         .map(|entry| from_wal_entry(entry).map_err(io::Error::other))
         .collect()
+}
+
+fn without_command(mut entry: RaftEntry) -> RaftEntry {
+    if matches!(entry.payload, EntryPayload::Normal(_)) {
+        entry.payload = EntryPayload::Blank;
+    }
+    entry
 }
 
 fn log_id(log_id: &RaftLogId) -> LogId {
@@ -159,12 +171,16 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         if let Some(committed) = committed {
             let committed = log_id(&committed);
             self.metrics.committed.note(committed.index, Instant::now());
+            self.liveness.unapplied.committed(committed.index);
             self.wal.save_committed(committed);
         }
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<RaftLogId>, io::Error> {
+        if self.is_loading.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
         let committed = if planted(Bug::CommittedHintAhead) {
             self.wal.last()
         } else {
@@ -187,8 +203,10 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         let last = entries.last().map(|entry| entry.index);
         let (metrics, liveness) = (self.metrics.clone(), self.liveness.clone());
         let size = |entry: &Entry| size_of::<Entry>() + entry.data.len();
-        liveness.syncs.submitted(entries.iter().map(size).sum());
+        let bytes = entries.iter().map(size).sum();
+        liveness.syncs.submitted(bytes);
         if let Some(last) = last {
+            liveness.unapplied.appended(last, bytes);
             metrics.received.note(last, Instant::now());
         }
         let done = move |result: Result<(), WalError>| {
@@ -204,6 +222,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> Result<(), io::Error> {
         let keep = to_position(last.as_ref()).0;
+        self.liveness.unapplied.truncated(keep);
         let truncated = synced(|done| self.wal.truncate_after(keep, done));
         self.liveness.syncs.blocking(truncated).await
     }
@@ -225,6 +244,14 @@ impl RaftLogReader<TypeConfig> for LogStorage {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
+        if self.is_loading.load(Ordering::Relaxed) {
+            return self
+                .entries_stream(range)
+                .await
+                .map_ok(without_command)
+                .try_collect()
+                .await;
+        }
         let (from, to) = self.bounds(&range);
         from_entries(self.wal.read(from, to, usize::MAX))
     }

@@ -5,7 +5,7 @@
 
 use crate::applier::{AppliedBatch, Applier, ApplyThread, PendingBatch};
 use crate::background::{BackgroundJob, Foreground};
-use crate::liveness::Liveness;
+use crate::liveness::{HealthProblem, Liveness};
 use crate::membership::decode_stored;
 use crate::metrics::RaftMetrics;
 use crate::raft::{
@@ -16,7 +16,7 @@ use crate::storage_thread::StorageHandle;
 use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
 use almadia_store::View;
-use almadia_store::disk::SnapshotSink;
+use almadia_store::disk::{SnapshotSink, StorageError};
 use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
@@ -108,6 +108,14 @@ impl StateMachine {
         let (entries, responders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let mut applier = self.applier.clone().lock_owned().await;
         let (first, _) = to_position(entries.first().map(|entry| &entry.log_id));
+        if self.liveness.unapplied.is_skipping() {
+            let (last, _) = to_position(entries.last().map(|entry| &entry.log_id));
+            assert!(
+                self.liveness.unapplied.is_abandoned(last),
+                "only abandoned entries are skipped"
+            );
+            return Ok(());
+        }
         let scheduler = self.keeper.scheduler();
         scheduler.record_apply_start(self.metrics.committed.find(first));
         let mut batch = PendingBatch::new(entries);
@@ -115,7 +123,8 @@ impl StateMachine {
             applier.apply(&mut batch, ApplyThread::Raft).await?;
         }
         if !batch.is_applied() {
-            let rest = async move { applier.apply(&mut batch, ApplyThread::Apply).await };
+            let writer = self.checkpoints();
+            let rest = async move { applier.finish(&mut batch, &writer).await };
             self.apply_runtime.spawn(rest).await.map_err(io::Error::other)??;
         }
         if let Some(received_at) = self.metrics.received.find(first) {
@@ -131,6 +140,7 @@ impl StateMachine {
     /// Returns the handle that writes checkpoints.
     pub fn checkpoints(&self) -> CheckpointWriter {
         CheckpointWriter {
+            liveness: self.liveness.clone(),
             published: self.published.clone(),
             keeper: self.keeper.clone(),
             checkpoint: self.checkpoint.clone(),
@@ -251,6 +261,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         );
         *self.checkpoint.lock() = Some(meta.clone());
         let (index, term) = to_position(applied.as_ref());
+        self.liveness.unapplied.resume();
+        self.liveness.unapplied.applied(index);
         self.metrics.snapshots_installed.inc();
         self.metrics.installs.note(started_at.elapsed());
         applier.sink.applied(AppliedBatch {
@@ -293,6 +305,7 @@ impl RaftSnapshotBuilder<TypeConfig> for CheckpointReporter {
 /// Writes checkpoints concurrently with the state machine worker. Cheap to clone.
 #[derive(Clone)]
 pub struct CheckpointWriter {
+    liveness: Arc<Liveness>,
     published: Arc<ArcSwap<View>>,
     keeper: StorageHandle,
     checkpoint: NewestCheckpoint,
@@ -308,27 +321,57 @@ impl CheckpointWriter {
         let started_at = Instant::now();
         let _slice = self.keeper.scheduler().begin(BackgroundJob::Checkpoint);
         let made = self.make_one().await;
-        match &made {
-            Ok(()) => self.metrics.checkpoints.note(started_at.elapsed()),
-            Err(_) => self.metrics.checkpoints_failed.inc(),
+        if made.is_ok() {
+            self.metrics.checkpoints.note(started_at.elapsed());
         }
         made
+    }
+
+    /// Writes a checkpoint that openraft does not learn of, unless one has just failed.
+    pub(crate) async fn write_backlog(&self) {
+        if self
+            .liveness
+            .checkpoints
+            .retry_at()
+            .is_none_or(|at| at <= Instant::now())
+        {
+            let _slice = self.keeper.scheduler().begin(BackgroundJob::Checkpoint);
+            // `write` logs and records a failure.
+            let _ = self.write().await;
+        }
+    }
+
+    /// Writes the latest view, and records the result for the member's health.
+    async fn write(&self) -> Result<(), String> {
+        let (published, monitor, started_at) =
+            (self.published.clone(), &self.liveness.checkpoints, Instant::now());
+        let written = self
+            .keeper
+            .run(move |keeper| keeper.checkpoint(&published.load_full()));
+        let Err(error) = written.await.map_err(|gone| gone.to_string())? else {
+            if monitor.succeeded(started_at.elapsed()) {
+                tracing::info!("checkpoints resumed");
+            }
+            return Ok(());
+        };
+        self.metrics.checkpoints_failed.inc();
+        if monitor.failed(problem_of(&error), started_at.elapsed()) {
+            tracing::warn!(
+                reason = %error,
+                "failed to write a checkpoint; will retry. If this repeats, check the disk of the data directory"
+            );
+        }
+        Err(error.to_string())
     }
 
     async fn make_one(&self) -> Result<(), String> {
         let meta = meta_of(&self.published.load()).map_err(|error| error.to_string())?;
         // The job holds no view while it waits for its turn, so the checkpoint may be newer than `meta`.
-        let (keeper, published) = (self.keeper.clone(), self.published.clone());
-        let written = async move {
-            keeper
-                .run(move |keeper| keeper.checkpoint(&published.load_full()))
-                .await
-        };
         if planted(Bug::CheckpointNotAwaited) {
-            tokio::spawn(written);
+            let writer = self.clone();
+            tokio::spawn(async move { writer.write().await });
         } else {
-            let done = written.await.map_err(|gone| gone.to_string())?;
-            done.map_err(|error| error.to_string())?;
+            self.write().await?;
         }
         let mut newest = self.checkpoint.lock();
         if newest
@@ -338,5 +381,15 @@ impl CheckpointWriter {
             *newest = Some(meta);
         }
         Ok(())
+    }
+}
+
+fn problem_of(error: &StorageError) -> HealthProblem {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    match error {
+        StorageError::Disk(error) if matches!(error.cause.kind(), StorageFull | QuotaExceeded) => {
+            HealthProblem::DataVolumeFull
+        }
+        _ => HealthProblem::CheckpointFailed,
     }
 }

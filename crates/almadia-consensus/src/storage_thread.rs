@@ -8,9 +8,10 @@ use almadia_store::View;
 use almadia_store::disk::{DiskStore, StorageError};
 use bytes::Bytes;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 /// Maximum number of queued jobs. Callers wait while the queue is full.
 const JOBS_MAX: usize = 64;
@@ -53,6 +54,40 @@ enum StorageJob {
 pub struct StorageHandle {
     jobs: mpsc::Sender<StorageJob>,
     scheduler: BackgroundScheduler,
+    awaited: Arc<AwaitedJobs>,
+}
+
+/// The number of jobs that callers wait for, and since when none has completed. Only the callers read the clock.
+#[derive(Debug, Default)]
+struct AwaitedJobs(Mutex<(usize, Option<Instant>)>);
+
+struct AwaitedJob<'a>(&'a AwaitedJobs);
+
+impl AwaitedJobs {
+    fn begin(&self) -> AwaitedJob<'_> {
+        let (count, since) = &mut *self.lock();
+        *count += 1;
+        since.get_or_insert_with(Instant::now);
+        AwaitedJob(self)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, (usize, Option<Instant>)> {
+        self.0.lock().expect("no panic while the jobs are locked")
+    }
+}
+
+impl AwaitedJob<'_> {
+    fn complete(self) {
+        self.0.lock().1 = Some(Instant::now());
+    }
+}
+
+impl Drop for AwaitedJob<'_> {
+    fn drop(&mut self) {
+        let (count, since) = &mut *self.0.lock();
+        *count -= 1;
+        since.take_if(|_| *count == 0);
+    }
 }
 
 /// The storage thread has stopped because the member is shutting down.
@@ -79,6 +114,7 @@ impl StorageHandle {
                 }
             })?;
         Ok(Self {
+            awaited: Arc::default(),
             jobs,
             scheduler: BackgroundScheduler::default(),
         })
@@ -110,6 +146,7 @@ impl StorageHandle {
         });
         Self {
             jobs,
+            awaited: Arc::default(),
             scheduler: BackgroundScheduler::default(),
         }
     }
@@ -135,11 +172,22 @@ impl StorageHandle {
                 let _ = tx.send(done);
             })
         });
+        let awaited = self.awaited.begin();
         self.jobs
             .send(StorageJob::Do(work))
             .await
             .map_err(|_| StorageStopped)?;
-        rx.await.map_err(|_| StorageStopped)
+        let done = rx.await;
+        awaited.complete();
+        done.map_err(|_| StorageStopped)
+    }
+
+    /// The time for which callers have waited without any job completing.
+    pub(crate) fn busy_for(&self) -> Duration {
+        self.awaited
+            .lock()
+            .1
+            .map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Reads data for a snapshot or a backup. If the data is corrupt, all segments are verified and the corrupt ones are rewritten

@@ -51,12 +51,30 @@ pub(crate) fn has_healthy_majority_of_peers(handle: &RaftHandle, term: Term) -> 
     })
 }
 
+/// Whether this member leads, and has a majority only with a voter that is [backlogged](PeerHealth::is_backlogged).
+pub(crate) fn needs_backlogged_voter(handle: &RaftHandle) -> bool {
+    let standing = *handle.standing.borrow();
+    let membership = handle.raft.metrics().borrow_watched().membership_config.clone();
+    let fails = |id| health_of(handle, id, standing.term).map(|health| health.is_backlogged);
+    let is_sound = |id| id == handle.own.0 || fails(id) == Some(false);
+    standing.leading
+        && membership.voter_ids().any(|id| fails(id) == Some(true))
+        && !is_majority(membership.membership().get_joint_config(), is_sound)
+}
+
+/// The health that a peer has recently reported to this member as the leader of `term`.
+pub(crate) fn health_of(handle: &RaftHandle, peer: u64, term: Term) -> Option<PeerHealth> {
+    handle.last_heartbeat(peer, term)?.health
+}
+
 /// Computes the health of a majority from the responses to this leader, if a majority responds.
 pub(crate) fn update_quorum_health(handle: &RaftHandle, term: Term, resources: Resources) {
     let membership = handle.raft.metrics().borrow_watched().membership_config.clone();
     let voters = membership.membership().get_joint_config();
     let own = PeerHealth {
-        lacks_capacity: resources.low_on_space || resources.low_on_memory,
+        lacks_capacity: resources.low_on_space
+            || resources.low_on_memory
+            || handle.liveness.health().checkpoints_lag,
         ..handle.liveness.report()
     };
     let measured = |id| match id == handle.own.0 {

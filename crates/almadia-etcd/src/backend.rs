@@ -120,6 +120,11 @@ pub trait Backend:
         Health::default()
     }
 
+    /// Returns the members that cannot write checkpoints or their WAL, as far as the leader knows.
+    fn members_unable_to_write(&self) -> impl Future<Output = Vec<MemberId>> + Send {
+        std::future::ready(Vec::new())
+    }
+
     /// Returns the cluster version and the reasons that block its upgrade; `None` if the backend has no cluster.
     fn cluster_version_status(&self) -> Option<almadia_member::ClusterVersionStatus> {
         None
@@ -251,6 +256,10 @@ impl Backend for Member {
 
     fn health(&self) -> Health {
         Self::health(self)
+    }
+
+    async fn members_unable_to_write(&self) -> Vec<MemberId> {
+        Self::members_unable_to_write(self).await
     }
 
     fn cluster_version_status(&self) -> Option<almadia_member::ClusterVersionStatus> {

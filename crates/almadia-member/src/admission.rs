@@ -6,13 +6,13 @@
 mod rate;
 mod writes;
 
-use crate::gate::{SpaceGate, WriteAccess};
+use crate::gate::{CheckpointFailure, SpaceGate, WriteAccess};
 use crate::member::ProposeError;
 use crate::proposer::ProposalFailure;
 use crate::waiters::Rejection;
 use almadia_command::{Command, Entry, Kind, Priority, Proposal};
 use almadia_metrics::{Counter, MetricsWriter};
-use almadia_store::{RequiredPermission, View};
+use almadia_store::{Growth, RequiredPermission, View};
 use bytes::Bytes;
 use rate::{RateCharge, RateLimiter};
 use std::sync::Mutex;
@@ -20,6 +20,9 @@ use tokio::time::Instant;
 
 /// Rate limit for lease grants that use reserved space, so that a flood of grants cannot exhaust it.
 const RESERVED_GRANTS_PER_SECOND: u64 = 10;
+
+/// A command that produces no more than this is charged only for its own size.
+const UNCHARGED_BYTES_MAX: u64 = 16 * 1024;
 
 /// An error from submitting a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,6 +51,14 @@ pub enum SubmitError {
         /// The prefix of the quota that sets the priority.
         prefix: Bytes,
     },
+    /// The values that the command copies with `ignore_value` do not fit into the memory budget. It was not applied.
+    #[error(
+        "the request would copy more than {bytes_max} bytes with ignore_value; split the transaction, or raise --memory-budget-bytes"
+    )]
+    CopiesTooMuch {
+        /// The limit for one request.
+        bytes_max: u64,
+    },
 }
 
 impl From<SubmitError> for ProposeError {
@@ -55,7 +66,7 @@ impl From<SubmitError> for ProposeError {
         match error {
             SubmitError::Propose(error) => error,
             SubmitError::RateLimited { .. } => Self::Busy,
-            SubmitError::LowPriority { .. } => Self::NoSpace,
+            SubmitError::LowPriority { .. } | SubmitError::CopiesTooMuch { .. } => Self::NoSpace,
         }
     }
 }
@@ -68,6 +79,10 @@ pub(crate) struct WriteClass {
     pub(crate) yields_to_reserve: bool,
     /// An upper estimate of the number of keys that the command visits.
     pub(crate) visited_keys: u64,
+    /// The size of the records or of the response that the command produces, if that is large.
+    pub(crate) produced_bytes: u64,
+    /// Whether the command copies stored values, which may grow while it is queued.
+    pub(crate) copies_values: bool,
 }
 
 /// A member's admission control state: the free space check and the rate limiters.
@@ -96,9 +111,20 @@ impl Admission {
 
     /// Runs admission checks on a command from a client of this member.
     pub(crate) fn admit(&self, command: &Command, view: &View) -> Result<WriteClass, ProposalFailure> {
-        self.check(command, view, self.gate.local_access())
+        let growth = view.growth(command);
+        let produced_bytes = growth
+            .memory_bytes
+            .min(growth.disk_bytes)
+            .max(view.response_bytes(command));
+        self.check(command, growth, view, self.gate.local_access())
             .map(|class| WriteClass {
                 visited_keys: view.cost(command),
+                produced_bytes: if produced_bytes > UNCHARGED_BYTES_MAX {
+                    produced_bytes
+                } else {
+                    0
+                },
+                copies_values: growth.copied_bytes > 0,
                 ..class
             })
             .map_err(|rejection| match rejection {
@@ -110,18 +136,50 @@ impl Admission {
     /// Checks a forwarded proposal. All writes go through the leader, so rate limits apply cluster-wide.
     pub(crate) fn admit_forwarded(&self, proposal: &Proposal, view: &View) -> Result<(), Rejection> {
         let access = self.gate.access();
-        if access <= WriteAccess::NoLowPriority && view.quotas().is_empty() {
+        // A command copies each value at most once, and may always copy a quarter of the budget.
+        let may_lack_memory = self.gate.do_checkpoints_fail()
+            || view.sizes().live_bytes > view.memory_plan().budget_bytes() / 4;
+        if access <= WriteAccess::NoLowPriority && view.quotas().is_empty() && !may_lack_memory {
             return Ok(());
         }
         match Entry::decode_bytes(proposal.command()) {
-            Ok(entry) => self.check(&entry.command, view, access).map(drop),
+            Ok(entry) => self
+                .check(&entry.command, view.growth(&entry.command), view, access)
+                .map(drop),
             Err(_) if access > WriteAccess::NoLowPriority => Err(Rejection::NoSpace),
             // Applying it reports the error.
             Err(_) => Ok(()),
         }
     }
 
-    fn check(&self, command: &Command, view: &View, access: WriteAccess) -> Result<WriteClass, Rejection> {
+    /// Repeats the checks of memory for an encoded entry that leaves the queue.
+    pub(crate) fn still_fits(&self, entry: &Bytes, view: &View) -> bool {
+        let Ok(Entry { command, .. }) = Entry::decode_bytes(entry.clone()) else {
+            return true;
+        };
+        !command.kind.as_ref().is_some_and(almadia_store::stores)
+            || self.fits_memory(view.growth(&command), view)
+    }
+
+    /// Whether a command that stores data can be applied. While checkpoints fail, it must not wait for one, because it
+    /// would block the deletions after it. Half of the backlog is left for the commands in flight.
+    fn fits_memory(&self, growth: Growth, view: &View) -> bool {
+        let backlog_bytes = view.backlog_bytes().saturating_add(growth.memory_bytes);
+        !copies_too_much(growth, view)
+            && match self.gate.checkpoint_failure() {
+                CheckpointFailure::None => true,
+                CheckpointFailure::Local => backlog_bytes <= view.backlog_bytes_max() / 2,
+                CheckpointFailure::Quorum => false,
+            }
+    }
+
+    fn check(
+        &self,
+        command: &Command,
+        growth: Growth,
+        view: &View,
+        access: WriteAccess,
+    ) -> Result<WriteClass, Rejection> {
         if access == WriteAccess::Nothing {
             return Err(Rejection::NoSpace);
         }
@@ -151,7 +209,7 @@ impl Admission {
                 }
                 WriteAccess::NoData | WriteAccess::Nothing => false,
             };
-        if !is_admitted {
+        if !is_admitted || stores && !self.fits_memory(growth, view) {
             return Err(Rejection::NoSpace);
         }
         if !charges.is_empty() {
@@ -162,8 +220,8 @@ impl Admission {
         }
         Ok(WriteClass {
             priority,
-            visited_keys: 0,
             yields_to_reserve: stores && priority != Priority::High && !is_reserved_grant,
+            ..WriteClass::default()
         })
     }
 
@@ -182,7 +240,9 @@ impl Admission {
 
     /// Counts a failed proposal, and converts it to an error that names the responsible prefix.
     pub(crate) fn explain(&self, failure: ProposalFailure, entry: Bytes, view: &View) -> SubmitError {
-        let kind = || Entry::decode_bytes(entry).ok()?.command.kind;
+        let command = || Some(Entry::decode_bytes(entry.clone()).ok()?.command);
+        let kind = || command()?.kind;
+        let is_oversized = || command().is_some_and(|command| copies_too_much(view.growth(&command), view));
         let error = match failure {
             ProposalFailure::RateLimit => {
                 let lowest_rate = |kind: Kind| {
@@ -198,6 +258,9 @@ impl Admission {
                 // The leader may know a quota that this member has not applied yet.
                 kind().and_then(lowest_rate).unwrap_or(ProposeError::Busy.into())
             }
+            ProposalFailure::Error(ProposeError::NoSpace) if is_oversized() => SubmitError::CopiesTooMuch {
+                bytes_max: view.copied_bytes_max(),
+            },
             ProposalFailure::Error(ProposeError::NoSpace) => kind()
                 .and_then(|kind| writes::low_priority_prefix(&kind, view.quotas()))
                 .map_or(ProposeError::NoSpace.into(), |prefix| SubmitError::LowPriority {
@@ -209,7 +272,9 @@ impl Admission {
             SubmitError::RateLimited { .. } => self.rejected.rate.inc(),
             SubmitError::LowPriority { .. } => self.rejected.low_priority.inc(),
             SubmitError::Propose(ProposeError::Busy) => self.rejected.overload.inc(),
-            SubmitError::Propose(ProposeError::NoSpace) => self.rejected.no_space.inc(),
+            SubmitError::Propose(ProposeError::NoSpace) | SubmitError::CopiesTooMuch { .. } => {
+                self.rejected.no_space.inc()
+            }
             SubmitError::Propose(_) => {}
         }
         error
@@ -241,6 +306,10 @@ impl Admission {
             );
         }
     }
+}
+
+fn copies_too_much(growth: Growth, view: &View) -> bool {
+    growth.copied_bytes > 0 && growth.copied_bytes > view.copied_bytes_max()
 }
 
 fn is_permitted(command: &Command, view: &View) -> bool {

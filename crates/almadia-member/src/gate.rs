@@ -62,6 +62,16 @@ pub(crate) enum WriteAccess {
     Nothing,
 }
 
+/// Where checkpoints fail, so that nothing that is stored can leave memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CheckpointFailure {
+    None,
+    /// On this member.
+    Local,
+    /// On a voter that this leader needs for its majority, and whose backlog is half full.
+    Quorum,
+}
+
 /// The write gate, updated by the maintenance task and checked by proposers.
 #[derive(Clone, Debug, Default)]
 pub struct SpaceGate {
@@ -74,6 +84,7 @@ pub struct SpaceGate {
     /// Whether any prefix has high priority.
     has_reserve: Arc<AtomicBool>,
     defers_to_leader: Arc<AtomicBool>,
+    checkpoint_failure: Arc<AtomicU8>,
 }
 
 impl SpaceGate {
@@ -107,6 +118,19 @@ impl SpaceGate {
     /// receives all entries anyway, so while a majority has capacity, rejecting its own clients would save nothing.
     pub(crate) fn set_defers_to_leader(&self, defers: bool) {
         self.defers_to_leader.store(defers, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_checkpoint_failure(&self, failure: CheckpointFailure) {
+        self.checkpoint_failure.store(failure as u8, Ordering::Relaxed);
+    }
+
+    pub(crate) fn checkpoint_failure(&self) -> CheckpointFailure {
+        use CheckpointFailure::{Local, None, Quorum};
+        [None, Local, Quorum][usize::from(self.checkpoint_failure.load(Ordering::Relaxed))]
+    }
+
+    pub(crate) fn do_checkpoints_fail(&self) -> bool {
+        self.checkpoint_failure() != CheckpointFailure::None
     }
 
     /// Returns true if `limit` has been reached.

@@ -8,8 +8,10 @@ mod peer_log;
 mod problem_log;
 mod version_log;
 
-use crate::gate::ResourceLimit;
+use crate::gate::{CheckpointFailure, ResourceLimit};
+use crate::leader::{LeaderRequestKind, LeaderResponseKind};
 use crate::member::Member;
+use almadia_command::MemberId;
 use almadia_consensus::{Health, HealthMonitor, HealthProblem, Resources};
 use almadia_metrics::MetricsWriter;
 use clock_log::ClockLog;
@@ -17,12 +19,30 @@ use election_log::ElectionLog;
 use peer_log::PeerLog;
 use problem_log::ProblemLog;
 use std::time::Duration;
+use tokio::time::{Instant, timeout};
 use version_log::VersionLog;
+
+/// A data volume with less free space than this for [`FULL_AFTER`] is full, even if no checkpoint was due.
+const FULL_FREE_BYTES: u64 = 4096;
+const FULL_AFTER: Duration = Duration::from_secs(5);
+
+/// Maximum time to wait for the leader's list of members that cannot write. Earlier releases never send it.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Member {
     /// Returns this member's health, which may be up to 100 ms stale.
     pub fn health(&self) -> Health {
         self.consensus().health()
+    }
+
+    /// Returns the members that [cannot write](Health::cannot_write), or none if the leader does not respond.
+    pub async fn members_unable_to_write(&self) -> Vec<MemberId> {
+        let response = self.ask_leader(LeaderRequestKind::UnableToWrite(true).into());
+        let response = timeout(LEADER_TIMEOUT, response).await.ok().and_then(Result::ok);
+        match response.and_then(|response| response.kind) {
+            Some(LeaderResponseKind::UnableToWrite(list)) => list.members.into_iter().map(MemberId).collect(),
+            _ => Vec::new(),
+        }
     }
 
     /// Sets the leader priority (default 0). The healthy voter with the highest priority becomes the leader.
@@ -47,8 +67,12 @@ impl Member {
         self.consensus().leader_lease().is_some()
     }
 
-    fn resources(&self) -> Resources {
+    fn resources(&self, full_since: &mut Option<Instant>) -> Resources {
         let (gate, mut resources) = (self.inner.storage.gate(), Resources::default());
+        let sizes = self.inner.storage.sizes();
+        let is_full = gate.is_disk_low() && sizes.free_bytes.get() < FULL_FREE_BYTES;
+        *full_since = is_full.then(|| full_since.unwrap_or_else(Instant::now));
+        resources.data_volume_full = full_since.is_some_and(|since| since.elapsed() >= FULL_AFTER);
         resources.low_on_space = gate.is_disk_low();
         resources.out_of_space = gate.rejects_all_writes() || self.log_waits_for_room();
         resources.low_on_memory = gate.is_reached(ResourceLimit::Memory);
@@ -61,6 +85,11 @@ impl Member {
         let health = self.health();
         writer.gauge("almadia_wal_unsynced_age_seconds", "Age in seconds of the oldest WAL write that has not been synced; 0 if there is none.", health.unsynced_age.as_secs_f64());
         writer.gauge("almadia_leader_priority", "The value of --leader-priority on this member.", u64::from(health.leader_priority));
+        let view = self.view();
+        writer.gauge("almadia_checkpoint_backlog_bytes", "Memory in bytes of the recent changes, which can be evicted only after a checkpoint.", view.backlog_bytes());
+        writer.gauge("almadia_checkpoint_backlog_limit_bytes", "Checkpoint backlog in bytes at which committed entries wait for a checkpoint.", view.backlog_bytes_max());
+        writer.gauge("almadia_apply_wait_age_seconds", "Time in seconds for which the next committed entry has been waiting for a checkpoint; 0 if it is not waiting.", self.consensus().apply_wait().as_secs_f64());
+        writer.gauge("almadia_unapplied_log_bytes", "Size in bytes of the entries that are committed but not applied. At 16 MiB the member accepts no more entries.", self.consensus().unapplied_bytes());
         let versions = self.cluster_version_status();
         writer.gauge("almadia_cluster_version", "The cluster version that this member has applied.", u64::from(versions.version.0));
         writer.gauge("almadia_max_cluster_version", "The highest cluster version that this member agrees to: the value of --max-cluster-version.", u64::from(versions.version_max.0));
@@ -87,7 +116,7 @@ pub(crate) async fn monitor(member: Member) {
     let (mut monitor, mut status) = (HealthMonitor::new(consensus.clone()), consensus.raft_status());
     let (mut elections, mut peers) = (ElectionLog::new(member.id()), PeerLog::default());
     let mut ticks = consensus.ticks(HealthMonitor::INTERVAL);
-    let mut problems = ProblemLog::default();
+    let (mut problems, mut full_since) = (ProblemLog::default(), None);
     let (mut clocks, mut versions) = (ClockLog::default(), VersionLog::default());
     loop {
         tokio::select! {
@@ -95,16 +124,21 @@ pub(crate) async fn monitor(member: Member) {
             changed = status.changed() => if changed.is_err() { return },
             _ = ticks.tick() => {}
         }
-        let Ok(health) = monitor.check(member.resources()).await else {
+        let Ok(health) = monitor.check(member.resources(&mut full_since)).await else {
             return;
         };
         let is_follower = !consensus.standing().borrow().leading;
         let is_alone_in_shortage = matches!(
             health.problem,
-            Some(HealthProblem::LowOnSpace | HealthProblem::LowOnMemory)
-        );
+            Some(HealthProblem::LowOnSpace | HealthProblem::LowOnMemory | HealthProblem::DataVolumeFull)
+        ) && consensus.apply_wait().is_zero();
         let gate = member.inner.storage.gate();
         gate.set_defers_to_leader(is_follower && is_alone_in_shortage);
+        gate.set_checkpoint_failure(match consensus.has_checkpoint_failed() {
+            _ if consensus.needs_backlogged_voter() => CheckpointFailure::Quorum,
+            true if health.cannot_write => CheckpointFailure::Local,
+            _ => CheckpointFailure::None,
+        });
         problems.observe(&health);
         clocks.observe(consensus.clock());
         versions.observe(consensus);

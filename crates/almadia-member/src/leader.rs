@@ -25,7 +25,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// A request to the leader.
 #[derive(Clone, PartialEq, Message)]
 pub struct LeaderRequest {
-    #[prost(oneof = "LeaderRequestKind", tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40")]
+    #[prost(
+        oneof = "LeaderRequestKind",
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40, 50"
+    )]
     pub kind: Option<LeaderRequestKind>,
 }
 
@@ -65,6 +68,9 @@ pub enum LeaderRequestKind {
     /// Get the version of the leader's users and roles. Older releases send an empty response.
     #[prost(bool, tag = "40")]
     AuthVersion(bool),
+    /// List the members that cannot write checkpoints or their WAL. Older releases send an empty response.
+    #[prost(bool, tag = "50")]
+    UnableToWrite(bool),
 }
 
 /// The hash of a member's state at a compaction.
@@ -83,6 +89,13 @@ pub struct StateHash {
 
 /// Maximum number of leases per response. At eight bytes each, they easily fit into a frame.
 pub const LEASES_MAX: usize = 500_000;
+
+/// A list of member IDs.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct MemberIds {
+    #[prost(fixed64, repeated, tag = "1")]
+    pub members: Vec<u64>,
+}
 
 /// A list of lease IDs.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -115,7 +128,7 @@ pub struct LeaseTtl {
 pub struct LeaderResponse {
     #[prost(
         oneof = "LeaderResponseKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40"
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40, 50"
     )]
     pub kind: Option<LeaderResponseKind>,
 }
@@ -156,6 +169,9 @@ pub enum LeaderResponseKind {
     /// See [`LeaderRequestKind::AuthVersion`].
     #[prost(message, tag = "40")]
     AuthVersion(AuthVersion),
+    /// See [`LeaderRequestKind::UnableToWrite`].
+    #[prost(message, tag = "50")]
+    UnableToWrite(MemberIds),
 }
 
 impl From<LeaderRequestKind> for LeaderRequest {
@@ -231,6 +247,11 @@ impl LeaderService {
             LeaderRequestKind::AuthVersion(_) => {
                 let view = confirmed_view(&self.consensus).await?;
                 LeaderResponseKind::AuthVersion(AuthVersion::of(&view))
+            }
+            LeaderRequestKind::UnableToWrite(_) => {
+                let members = self.consensus.members_unable_to_write();
+                let members = members.into_iter().map(|member| member.0).collect();
+                LeaderResponseKind::UnableToWrite(MemberIds { members })
             }
             LeaderRequestKind::CompareState(reported) => LeaderResponseKind::StateCompared(
                 corruption_check::number_of(self.hash_checker.hash_checker(reported).await),

@@ -147,7 +147,7 @@ pub struct Status {
     pub disk_bytes: u64,
     /// The size of the live keys and values, excluding history.
     pub live_bytes: u64,
-    /// Whether writes are rejected because the disk is nearly full.
+    /// Whether writes are rejected because the disk is nearly full or cannot be written.
     pub no_space: bool,
     /// Whether the member's state has diverged. It serves no clients until it is repaired.
     pub corrupt: bool,
@@ -324,7 +324,7 @@ impl Member {
                 .load(Ordering::Relaxed)
                 .max(live_bytes),
             live_bytes,
-            no_space: inner.storage.gate().rejects_puts(),
+            no_space: inner.storage.gate().rejects_puts() || self.health().cannot_write,
             corrupt: inner.quarantine.is_active(),
             members,
         }

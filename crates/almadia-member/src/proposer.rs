@@ -6,6 +6,7 @@
 mod backlog;
 mod closed_loop;
 mod queue;
+mod throttle;
 mod window;
 
 pub use backlog::QUEUE_MAX;
@@ -141,6 +142,10 @@ impl Proposer {
                 continue;
             }
             self.reject_late(&mut batch);
+            let charged_bytes = batch
+                .iter()
+                .map(QueuedCommand::charged_bytes)
+                .fold(0, u64::saturating_add);
             let proposals = self.register(standing.term, time_ms, &mut batch);
             let (Some(first), Some(last)) = (proposals.first(), proposals.last()) else {
                 continue;
@@ -164,6 +169,18 @@ impl Proposer {
                 self.closed_loop
                     .record_batch(count, self.inbox.backlog().len(), sent_at..Instant::now());
             }
+            self.throttle(charged_bytes).await;
+        }
+    }
+
+    async fn throttle(&mut self, sent_bytes: u64) {
+        let view = self.consensus.view();
+        let backlog = (view.backlog_bytes(), view.backlog_bytes_max());
+        drop(view);
+        if let Some(pause) = throttle::pause(sent_bytes, backlog, || self.consensus.checkpoint_duration()) {
+            // Settled first, so that the window does not take the pause for latency.
+            self.settle();
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -239,12 +256,20 @@ impl Proposer {
         capacity
     }
 
-    /// Rechecks admitted commands against the write gate, because the queue may hold more data than the reserve.
+    /// Rechecks admitted commands, because the queue may hold more data than the reserve or the memory.
     fn reject_late(&self, batch: &mut Batch) {
-        if self.inbox.admission.gate().guards_reserve() {
-            for queued in batch.extract_if(.., |queued| queued.command.yields_to_reserve) {
-                let _ = queued.command.tx.send(ProposalResult::NoSpace);
-            }
+        let admission = &self.inbox.admission;
+        let (guards_reserve, checkpoints_fail) = (
+            admission.gate().guards_reserve(),
+            admission.gate().do_checkpoints_fail(),
+        );
+        let is_rejected = |command: &QueuedProposal| {
+            guards_reserve && command.yields_to_reserve
+                || (checkpoints_fail || command.copies_values)
+                    && !admission.still_fits(&command.bytes, &self.consensus.view())
+        };
+        for queued in batch.extract_if(.., |queued| is_rejected(&queued.command)) {
+            let _ = queued.command.tx.send(ProposalResult::NoSpace);
         }
     }
 

@@ -36,6 +36,7 @@ impl SyncLatency {
 pub struct TestStorage {
     paging: Option<Arc<PagingBudget>>,
     sync_time: SyncLatency,
+    job_time: SyncLatency,
     apply_pace: Option<ApplyPace>,
     log: JoinSet<()>,
     log_is_closed: Arc<AtomicBool>,
@@ -48,6 +49,12 @@ impl TestStorage {
             sync_time,
             ..Self::default()
         }
+    }
+
+    /// Sets the duration of each job of the storage thread. A change does not affect the job in progress.
+    #[must_use]
+    pub fn with_job_time(self, job_time: SyncLatency) -> Self {
+        Self { job_time, ..self }
     }
 
     /// Creates a driver that delays applying entries.
@@ -87,7 +94,9 @@ impl StorageDriver for TestStorage {
     }
 
     fn drive_store(&mut self, keeper: DiskStore) -> io::Result<StorageHandle> {
-        Ok(StorageHandle::spawn_inline(keeper))
+        let job_ms = self.job_time.0.clone();
+        let pace = move || Duration::from_millis(job_ms.load(Ordering::Relaxed));
+        Ok(StorageHandle::spawn_slow(keeper, pace))
     }
 
     fn log_end(&mut self) -> WalExitFuture {

@@ -2,11 +2,13 @@
 //!
 //! [`Consensus`] starts the other modules and delegates to them. None of them depends on it.
 
+mod backlog;
 mod leadership;
 mod members;
 mod status;
 
 use crate::applier::{Applier, ApplyPace, ApplySink};
+use crate::back_pressure;
 use crate::background::BackgroundScheduler;
 use crate::batch_delay::BatchDelay;
 use crate::clock::WallClock;
@@ -27,9 +29,10 @@ use crate::outbound::{self, OutboundSnapshotSource, PeerClientFactory};
 use crate::raft::{RejectionSink, from_index};
 use crate::raft_handle::RaftHandle;
 use crate::read_index::ReadIndexService;
+use crate::replay;
 use crate::saved_term::SavedTerm;
 use crate::settings::Settings;
-use crate::state_machine::{CheckpointWriter, Raft, StateMachine};
+use crate::state_machine::{CheckpointWriter, StateMachine};
 use crate::storage_thread::{NewestView, StorageHandle};
 use almadia_command::membership::MemberInfo;
 use almadia_command::{ClusterVersion, LogIndex, MemberId, Proposal, Term};
@@ -105,7 +108,7 @@ pub struct Consensus {
     wal: Wal,
     group_commit: GroupCommit,
     checkpoints: CheckpointWriter,
-    keeper: StorageHandle,
+    pub(crate) keeper: StorageHandle,
     network: Arc<dyn PeerNetwork>,
     state: OutboundSnapshotSource,
     receptions: inbound::InboundSnapshots,
@@ -180,9 +183,7 @@ impl Consensus {
             liveness.clone(),
         );
         let read_links = outbound.read_links();
-        let config = Arc::new(settings.to_openraft().validate().map_err(ended)?);
-        let starting = Raft::new(own.0, config, outbound, log, machine);
-        let raft = starting.await.map_err(ended)?;
+        let raft = replay::start_raft(own, settings, outbound, (log, machine), &liveness).await?;
         running.get_or_init(|| raft.metrics());
         elections::campaign_after(&raft, own, voted, vote_delay);
         let term = saved_term.clone();
@@ -303,12 +304,11 @@ impl Consensus {
                 )));
             }
             Lane::Snapshot => {
-                drop(tokio::spawn(inbound::serve_snapshot(
-                    raft,
-                    self.keeper.clone(),
-                    self.receptions.clone(),
-                    from,
-                    pipe,
+                let (keeper, receptions) = (self.keeper.clone(), self.receptions.clone());
+                let reception = inbound::serve_snapshot(raft.clone(), keeper, receptions, from, pipe);
+                let liveness = self.handle.liveness.clone();
+                drop(tokio::spawn(back_pressure::yield_to_snapshot(
+                    reception, raft, liveness,
                 )));
             }
             Lane::Founding | Lane::Forward => unreachable!("almadia-member serves this lane itself"),
@@ -316,7 +316,7 @@ impl Consensus {
     }
 
     /// Queues proposals, in order, for this member to append as leader of `term`. Waits while too much of the log is
-    /// unsynced and, in a new cluster, until the cluster version is decided.
+    /// unsynced or unapplied and, in a new cluster, until the cluster version is decided.
     ///
     /// `rejections` receives the proposals that were not appended because this member is not the leader of `term`. All
     /// other outcomes reach the proposer through [`ApplySink::applied`]. Once an entry of a later term is applied, any
@@ -331,7 +331,7 @@ impl Consensus {
         rejections: &Arc<dyn RejectionSink>,
     ) -> Result<(), ConsensusStopped> {
         self.versions.wait_for_first_version(term).await;
-        if !self.handle.liveness.syncs.has_capacity() && !self.wait_for_disk(term).await {
+        if !self.handle.liveness.accepts_entries() && !self.wait_for_disk(term).await {
             for proposal in proposals {
                 rejections.refused(proposal.ticket());
             }
@@ -356,7 +356,7 @@ impl Consensus {
         tokio::select! {
             biased;
             _ = standing.wait_for(|standing| !standing.leading || standing.term != term) => false,
-            () = self.handle.liveness.syncs.wait_for_capacity() => true,
+            () = self.handle.liveness.wait_to_accept_entries() => true,
         }
     }
 
@@ -376,11 +376,7 @@ impl Consensus {
     /// # Errors
     /// [`ConsensusStopped`] if consensus has stopped.
     pub async fn checkpoint(&self) -> Result<(), ConsensusStopped> {
-        if let Err(reason) = self.checkpoints.make().await {
-            tracing::warn!(
-                reason,
-                "failed to write a checkpoint; will retry. If this repeats, check the disk of the data directory"
-            );
+        if self.checkpoints.make().await.is_err() {
             return Ok(());
         }
         self.handle.raft.trigger().snapshot().await.map_err(ended)
@@ -479,5 +475,6 @@ impl Consensus {
         if let Err(error) = self.handle.raft.shutdown().await {
             tracing::warn!(%error, "failed to shut down Raft cleanly");
         }
+        self.handle.liveness.unapplied.abandon(LogIndex(u64::MAX));
     }
 }

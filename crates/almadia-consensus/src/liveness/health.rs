@@ -17,6 +17,12 @@ const STALL_FACTOR: u32 = 5;
 /// Age at which a write counts as stalled regardless of the other members.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(20);
 
+/// Time for which the applier must have waited for a checkpoint before that can count as a stall.
+const APPLY_WAIT_MIN: Duration = Duration::from_secs(5);
+
+/// A job of the storage thread that delays no entry may take this many times as long.
+const IDLE_STALL_FACTOR: u32 = 4;
+
 /// A member's health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -33,14 +39,20 @@ pub struct Health {
     pub leader_priority: u32,
     /// A problem that a majority does not share, if any. A leader with a problem transfers its leadership.
     pub problem: Option<HealthProblem>,
+    /// The WAL is out of space, or checkpoints fail or are stalled, whether or not a majority shares the problem.
+    pub cannot_write: bool,
+    /// Checkpoints fail or are slow. Peers learn it before it is a problem, so that they can tell if they share it.
+    pub(crate) checkpoints_lag: bool,
+    /// See [`PeerHealth::is_backlogged`].
+    pub(crate) is_backlogged: bool,
 }
 
 impl Health {
     /// Whether clients should use this member.
     pub fn is_ready(&self) -> bool {
-        !matches!(
+        matches!(
             self.problem,
-            Some(HealthProblem::DiskStalled | HealthProblem::DiskFull | HealthProblem::ApplyStalled)
+            None | Some(HealthProblem::LowOnSpace | HealthProblem::LowOnMemory)
         )
     }
 }
@@ -59,6 +71,12 @@ pub enum HealthProblem {
     LowOnMemory,
     /// The member has stopped applying committed entries.
     ApplyStalled,
+    /// The data volume has no space for a checkpoint.
+    DataVolumeFull,
+    /// Writing a checkpoint fails with an I/O error.
+    CheckpointFailed,
+    /// The data volume does not complete a checkpoint in time.
+    CheckpointStalled,
 }
 
 impl HealthProblem {
@@ -69,6 +87,9 @@ impl HealthProblem {
         Self::LowOnSpace,
         Self::LowOnMemory,
         Self::ApplyStalled,
+        Self::DataVolumeFull,
+        Self::CheckpointFailed,
+        Self::CheckpointStalled,
     ];
 
     /// Returns the name used in metrics and JSON.
@@ -79,6 +100,9 @@ impl HealthProblem {
             Self::LowOnSpace => "low_on_space",
             Self::LowOnMemory => "low_on_memory",
             Self::ApplyStalled => "apply_stalled",
+            Self::DataVolumeFull => "data_volume_full",
+            Self::CheckpointFailed => "checkpoint_failed",
+            Self::CheckpointStalled => "checkpoint_stalled",
         }
     }
 }
@@ -87,10 +111,13 @@ impl fmt::Display for HealthProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::DiskStalled => {
-                "the disk of the data directory is stalled: WAL syncs do not complete in time"
+                "the disk of the WAL (--wal-dir or the data directory) is stalled: WAL syncs do not complete in time"
             }
-            Self::DiskFull => "the disk of the data directory is full",
-            Self::LowOnSpace => "the disk of the data directory is nearly full",
+            Self::DiskFull => "the disk of the WAL (--wal-dir or the data directory) is full",
+            Self::LowOnSpace => "the disk of the data directory or of --wal-dir is nearly full",
+            Self::DataVolumeFull => "the data volume (--data-dir) is full: checkpoints cannot be written",
+            Self::CheckpointFailed => "the data volume (--data-dir) is failing: checkpoints cannot be written",
+            Self::CheckpointStalled => "the data volume (--data-dir) is stalled: checkpoints do not complete in time",
             Self::LowOnMemory => "memory is nearly exhausted",
             Self::ApplyStalled => {
                 "committed entries are not being applied: a read from the data directory hangs or fails"
@@ -107,6 +134,8 @@ pub struct Resources {
     pub low_on_space: bool,
     /// The volume has no space for the next WAL segment.
     pub out_of_space: bool,
+    /// The data volume has had no free space for several seconds.
+    pub data_volume_full: bool,
     /// Memory is nearly used up.
     pub low_on_memory: bool,
     /// The member should not become leader: it is stopping, leaving or being repaired.
@@ -117,14 +146,18 @@ pub struct Resources {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PeerHealth {
     pub(crate) sync_latency: Duration,
-    /// Whether the peer has unsynced writes.
+    /// Whether the peer has unsynced writes, or accepts no entries until it has applied more.
     pub(crate) is_syncing: bool,
-    /// Whether the peer is low on disk space or memory.
+    /// Whether the peer is low on disk space or memory, or its checkpoints lag.
     pub(crate) lacks_capacity: bool,
     /// Whether the peer fails readiness because it is not syncing or applying entries.
     pub(crate) is_stalled: bool,
     pub(crate) declines_leadership: bool,
     pub(crate) leader_priority: u32,
+    /// See [`Health::cannot_write`].
+    pub(crate) cannot_write: bool,
+    /// Whether the peer's checkpoints fail, and its backlog is half full or delays an entry.
+    pub(crate) is_backlogged: bool,
 }
 
 /// The health of the healthiest majority of voters. The leader computes it and sends it with each heartbeat.
@@ -134,6 +167,39 @@ pub(crate) struct QuorumHealth {
     pub(crate) round_trip: Duration,
     /// A majority has enough space and memory, and no stalled disk.
     pub(crate) has_capacity: bool,
+}
+
+/// The state of the data volume, as far as checkpoints reveal it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CheckpointHealth {
+    pub(crate) failure: Option<HealthProblem>,
+    /// The time for which the next entry has waited for a checkpoint.
+    pub(crate) apply_wait: Duration,
+    /// The time for which the storage thread has completed no job.
+    pub(crate) busy_for: Duration,
+}
+
+impl CheckpointHealth {
+    pub(crate) fn lags(self) -> bool {
+        self.failure.is_some() || self.delay() >= APPLY_WAIT_MIN / 4
+    }
+
+    /// A cluster whose volumes are all full stays ready while it applies entries, so that clients can delete keys.
+    pub(crate) fn problem(self, quorum: Option<QuorumHealth>) -> Option<HealthProblem> {
+        let healthier = quorum.filter(|quorum| quorum.has_capacity);
+        let limit = healthier.map_or(STALL_MAX, |quorum| {
+            APPLY_WAIT_MIN.saturating_add(quorum.sync_latency.saturating_mul(STALL_FACTOR))
+        });
+        match self.failure {
+            Some(HealthProblem::DataVolumeFull) if healthier.is_none() && self.apply_wait < STALL_MIN => None,
+            Some(failure) => Some(failure),
+            None => (self.delay() >= limit.min(STALL_MAX)).then_some(HealthProblem::CheckpointStalled),
+        }
+    }
+
+    fn delay(self) -> Duration {
+        self.apply_wait.max(self.busy_for / IDLE_STALL_FACTOR)
+    }
 }
 
 /// Returns whether an unsynced write of this age indicates a stall. `quorum` is `None` without an active leader.
@@ -205,7 +271,7 @@ mod tests {
             low_on_space,
             out_of_space,
             low_on_memory,
-            declines_leadership: false,
+            ..Resources::default()
         };
         for (resources, expected) in [
             (resources(false, false, false), None),

@@ -4,14 +4,17 @@
 //! the leader lease depends on it. `docs/internals/health.md` describes the design.
 
 mod applies;
+mod checkpoints;
 mod contacts;
 pub(crate) mod health;
 mod pacing;
 mod placement;
 mod quorum;
 mod syncs;
+mod unapplied;
 
 pub(crate) use applies::ApplyMonitor;
+pub(crate) use checkpoints::CheckpointMonitor;
 pub(crate) use contacts::{HeartbeatResponse, PeerContacts};
 pub use health::{Health, HealthProblem, Resources};
 pub(crate) use health::{PeerHealth, QuorumHealth};
@@ -19,6 +22,7 @@ pub(crate) use pacing::CampaignPacing;
 pub(crate) use placement::{LeaderPlacement, TransferReason, Voter};
 pub(crate) use quorum::{is_majority, majority_bound};
 pub(crate) use syncs::SyncMonitor;
+pub(crate) use unapplied::UnappliedLog;
 
 use crate::clock::ClusterClock;
 use crate::rollback::RollbackTracker;
@@ -45,6 +49,8 @@ pub enum LeaderLossCause {
 pub(crate) struct Liveness {
     pub(crate) syncs: SyncMonitor,
     pub(crate) applies: ApplyMonitor,
+    pub(crate) unapplied: UnappliedLog,
+    pub(crate) checkpoints: CheckpointMonitor,
     pub(crate) pacing: CampaignPacing,
     pub(crate) contacts: PeerContacts,
     pub(crate) clock: ClusterClock,
@@ -69,6 +75,8 @@ impl Liveness {
         Self {
             syncs: SyncMonitor::default(),
             applies: ApplyMonitor::default(),
+            unapplied: UnappliedLog::default(),
+            checkpoints: CheckpointMonitor::default(),
             pacing: CampaignPacing::new(settings),
             contacts: PeerContacts::default(),
             clock: ClusterClock::new(),
@@ -76,6 +84,17 @@ impl Liveness {
             lease: Duration::from_millis(settings.election_max_ms),
             state: Mutex::default(),
         }
+    }
+
+    /// Whether more entries may be appended now: both the WAL and the applier keep up.
+    pub(crate) fn accepts_entries(&self) -> bool {
+        self.syncs.has_capacity() && self.unapplied.has_capacity()
+    }
+
+    /// Waits until more entries may be appended.
+    pub(crate) async fn wait_to_accept_entries(&self) {
+        self.unapplied.wait_for_capacity().await;
+        self.syncs.wait_for_capacity().await;
     }
 
     pub(crate) fn health(&self) -> Health {
@@ -101,10 +120,16 @@ impl Liveness {
     pub(crate) fn report(&self) -> PeerHealth {
         let (unsynced_age, sync_latency) = self.syncs.sample();
         let state = self.state();
+        // A leader sends no snapshot to a stalled peer that is syncing, but a smaller state may fit on a full volume.
+        let wants_snapshot = state.health.problem == Some(HealthProblem::DataVolumeFull);
         PeerHealth {
             sync_latency,
-            is_syncing: !unsynced_age.is_zero(),
-            lacks_capacity: state.health.low_on_space || state.health.low_on_memory,
+            is_syncing: !unsynced_age.is_zero() || !self.unapplied.has_capacity() && !wants_snapshot,
+            lacks_capacity: state.health.low_on_space
+                || state.health.low_on_memory
+                || state.health.checkpoints_lag,
+            cannot_write: state.health.cannot_write,
+            is_backlogged: state.health.is_backlogged,
             is_stalled: !state.health.is_ready(),
             declines_leadership: state.declines_leadership,
             leader_priority: state.health.leader_priority,

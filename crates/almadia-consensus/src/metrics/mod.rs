@@ -30,6 +30,8 @@ metrics! {
             => "almadia_checkpoint_seconds", "The time taken to write a checkpoint to disk.";
         pub checkpoints_failed: Counter
             => "almadia_checkpoints_failed_total", "The total number of failed checkpoints. Failed checkpoints are retried.";
+        pub apply_waits: Histogram = Histogram::of_disk()
+            => "almadia_apply_wait_seconds", "The time for which a committed entry waited for a checkpoint or an eviction to free memory.";
         pub snapshots_sent: Histogram = Histogram::doubling(Duration::from_millis(10), 16)
             => "almadia_snapshot_send_seconds", "The time taken to send a snapshot to a peer.";
         pub snapshots_failed: Counter

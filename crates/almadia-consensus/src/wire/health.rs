@@ -19,6 +19,10 @@ pub struct WirePeerHealth {
     declines_leadership: bool,
     #[prost(uint32, tag = "6")]
     leader_priority: u32,
+    #[prost(bool, tag = "7")]
+    cannot_write: bool,
+    #[prost(bool, tag = "8")]
+    is_backlogged: bool,
 }
 
 /// The health of a majority; see [`QuorumHealth`].
@@ -41,6 +45,8 @@ impl From<PeerHealth> for WirePeerHealth {
             is_stalled: health.is_stalled,
             declines_leadership: health.declines_leadership,
             leader_priority: health.leader_priority,
+            cannot_write: health.cannot_write,
+            is_backlogged: health.is_backlogged,
         }
     }
 }
@@ -54,6 +60,8 @@ impl From<WirePeerHealth> for PeerHealth {
             is_stalled: wire.is_stalled,
             declines_leadership: wire.declines_leadership,
             leader_priority: wire.leader_priority,
+            cannot_write: wire.cannot_write,
+            is_backlogged: wire.is_backlogged,
         }
     }
 }
@@ -95,8 +103,10 @@ mod tests {
             is_stalled: true,
             declines_leadership: true,
             leader_priority: 9,
+            cannot_write: true,
+            is_backlogged: true,
         };
-        let golden = b"\x08\x07\x10\x01\x18\x01\x20\x01\x28\x01\x30\x09";
+        let golden = b"\x08\x07\x10\x01\x18\x01\x20\x01\x28\x01\x30\x09\x38\x01\x40\x01";
         assert_eq!(WirePeerHealth::from(health).encode_to_vec(), golden);
         assert_eq!(WirePeerHealth::decode(&golden[..]).map(Into::into), Ok(health));
         let quorum = QuorumHealth {

@@ -113,6 +113,10 @@ impl<B: Backend> GuardedBackend<B> {
         }
     }
 
+    pub(crate) async fn members_unable_to_write(&self) -> Vec<MemberId> {
+        self.unchecked.members_unable_to_write().await
+    }
+
     pub(crate) fn active_alarms(&self) -> Vec<Alarm> {
         active_alarms(&self.unchecked.status(), &self.unchecked.view())
     }

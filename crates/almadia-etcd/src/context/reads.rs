@@ -5,7 +5,7 @@ use crate::context::{Caller, ServiceContext};
 use crate::error::ApiError;
 use crate::slow::request_trace;
 use crate::transport::response_budget::{ResponsePermit, SMALL_KEYS_MAX, TINY_LOAD_BYTES_MAX};
-use almadia_command::{CompareTarget, DeleteRange, OperationKind, Range, SortTarget, Txn};
+use almadia_command::{CompareTarget, DeleteRange, OperationKind, Put, Range, SortTarget, Txn};
 use almadia_member::ClientId;
 use almadia_member::access::{AuthorizedView, Requirement};
 use almadia_store::{RequiredPermission, View};
@@ -115,6 +115,12 @@ impl ReadEstimate {
     pub(crate) fn of_removal<B: Backend>(shared: &ServiceContext<B>, removal: &DeleteRange) -> Self {
         let mut reads = Self::default();
         reads.add_removal(&shared.backend.unchecked.view(), removal);
+        reads
+    }
+
+    pub(crate) fn of_put<B: Backend>(shared: &ServiceContext<B>, put: &Put) -> Self {
+        let mut reads = Self::default();
+        reads.add_put(&shared.backend.unchecked.view(), put);
         reads
     }
 
@@ -250,6 +256,12 @@ impl ReadEstimate {
         }
     }
 
+    fn add_put(&mut self, view: &View, put: &Put) {
+        if put.prev_kv {
+            self.add(view, &range_of(&put.key, &Bytes::new()));
+        }
+    }
+
     /// Adds the cost of a delete, which returns keys only if `prev_kv` is set.
     fn add_removal(&mut self, view: &View, removal: &DeleteRange) {
         let range = || range_of(&removal.key, &removal.range_end);
@@ -283,7 +295,8 @@ impl ReadEstimate {
                 Some(OperationKind::Range(range)) => self.add(view, range),
                 Some(OperationKind::DeleteRange(removal)) => self.add_removal(view, removal),
                 Some(OperationKind::Txn(nested)) => self.add_txn(view, nested),
-                _ => {}
+                Some(OperationKind::Put(put)) => self.add_put(view, put),
+                None => {}
             }
         }
     }

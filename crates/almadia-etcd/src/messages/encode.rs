@@ -36,6 +36,8 @@ pub struct PutReply {
     pub header: ResponseHeader,
     /// The previous record, if requested.
     pub prev: Option<Record>,
+    /// Memory reserved for a large response.
+    pub permit: Option<ResponsePermit>,
 }
 
 /// The response to a deletion.
@@ -145,6 +147,10 @@ impl Reply for PutReply {
     fn encode(&self, into: &mut impl BufMut) {
         put_header(&self.header, into);
         put_records(2, self.prev.as_slice(), false, into);
+    }
+
+    fn take_permit(&mut self) -> Option<ResponsePermit> {
+        self.permit.take()
     }
 
     fn into_segments(self) -> VecDeque<Segment> {

@@ -89,9 +89,13 @@ pub(crate) async fn put<B: Backend>(
     check::put(&request)?;
     let len = request.encoded_len();
     let noted = shared.note_write(&caller, request.key.clone(), len);
-    let written = shared
-        .write_keys(&caller, Kind::Put(translate::put(request)), len)
-        .await?;
+    let put = translate::put(request);
+    let permit = match put.prev_kv {
+        // Boxed, so that the future of every put does not contain this one.
+        true => Box::pin(ReadEstimate::of_put(shared, &put).permit_for_change(shared, &caller)).await?,
+        false => None,
+    };
+    let written = shared.write_keys(&caller, Kind::Put(put), len).await?;
     noted.answered(0);
     let CommandResponse::Put { prev } = written.answer else {
         unreachable!("a put was answered with {:?}", written.answer);
@@ -100,6 +104,7 @@ pub(crate) async fn put<B: Backend>(
         answer: PutReply {
             header: written.header,
             prev,
+            permit,
         },
         position: Some(written.position),
     })

@@ -5,7 +5,8 @@ use almadia_consensus::{BackgroundJob, ConsensusStopped, Urgency};
 use almadia_store::View;
 use almadia_store::disk::{DiskStore, StorageError};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::sync::Notify;
+use tokio::time::sleep;
 
 /// Revisions processed per step. A step delays the next apply batch by less than a millisecond.
 const SLICE_REVISIONS: usize = 64;
@@ -16,22 +17,41 @@ const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 impl Maintenance {
     /// Drops compacted revisions and evicts records in small steps between applies, checkpointing as eviction requires.
     pub(super) async fn free_memory(&self) -> Result<(), ConsensusStopped> {
-        let mut retry_at = Instant::now();
+        let (checkpointed, swept) = (Notify::new(), Notify::new());
+        // A sweep waits for the applier, which must not delay the next checkpoint.
+        tokio::select! {
+            biased;
+            stopped = self.checkpoint_backlog(&checkpointed, &swept) => stopped,
+            stopped = self.sweep(&checkpointed, &swept) => stopped,
+        }
+    }
+
+    /// Writes the checkpoints that eviction needs, and retries failed ones.
+    async fn checkpoint_backlog(
+        &self,
+        checkpointed: &Notify,
+        swept: &Notify,
+    ) -> Result<(), ConsensusStopped> {
+        let mut had_failed = false;
+        loop {
+            let has_failed = self.consensus.has_checkpoint_failed();
+            // While space is short, puts are rejected and the log's spare files come first.
+            if has_failed || !self.gate.is_disk_low() && self.consensus.view().needs_checkpoint() {
+                self.consensus.checkpoint_backlog().await;
+                checkpointed.notify_one();
+            } else if had_failed {
+                // Only a regular checkpoint allows the log to be purged.
+                self.consensus.checkpoint().await?;
+            }
+            had_failed = has_failed;
+            self.pause_until(swept).await;
+        }
+    }
+
+    async fn sweep(&self, checkpointed: &Notify, swept: &Notify) -> Result<(), ConsensusStopped> {
         loop {
             self.consensus.view().fit_cache();
-            // While space is short, puts are rejected and the log's spare files come first.
-            let may_write = !self.gate.is_disk_low() && Instant::now() >= retry_at;
-            if may_write && self.consensus.view().needs_checkpoint() {
-                let _slice = self.keeper.scheduler().begin(BackgroundJob::Checkpoint);
-                // A failure that lasts is logged by the regular checkpoints.
-                if !self
-                    .on_keeper(DiskStore::checkpoint)
-                    .await?
-                    .is_ok_and(|done| done.bytes_written > 0)
-                {
-                    retry_at = Instant::now() + TICK;
-                }
-            } else if self.consensus.view().has_leftovers() {
+            if self.consensus.view().has_leftovers() {
                 let urgency = match self.consensus.view().is_over_budget() {
                     true => Urgency::Normal,
                     false => Urgency::Low,
@@ -41,9 +61,18 @@ impl Maintenance {
                     .scheduler()
                     .run(BackgroundJob::Sweep, urgency, slice)
                     .await?;
+                swept.notify_one();
             } else {
-                self.consensus.next_tick(MEMORY_PAUSE).await;
+                self.pause_until(checkpointed).await;
             }
+        }
+    }
+
+    async fn pause_until(&self, event: &Notify) {
+        tokio::select! {
+            biased;
+            () = event.notified() => {}
+            () = self.consensus.next_tick(MEMORY_PAUSE) => {}
         }
     }
 

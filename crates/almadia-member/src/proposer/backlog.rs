@@ -42,10 +42,16 @@ pub(super) struct QueuedCommand<T> {
     pub(super) client: ClientId,
     pub(super) bytes: u64,
     pub(super) visited_keys: u64,
+    pub(super) produced_bytes: u64,
     pub(super) command: T,
 }
 
 impl<T> QueuedCommand<T> {
+    /// The size that counts towards the window and the client's fair share.
+    pub(super) fn charged_bytes(&self) -> u64 {
+        self.bytes.max(self.produced_bytes)
+    }
+
     fn is_costly(&self) -> bool {
         self.visited_keys > CHEAP_KEYS_MAX
     }
@@ -143,7 +149,8 @@ impl<T> Backlog<T> {
         assert!(batch.is_empty(), "the last batch has been sent");
         let mut after_list = *capacity;
         if self.fair.is_empty()
-            && (self.list.iter()).all(|queued| !queued.is_costly() && after_list.admit(queued.bytes, false))
+            && (self.list.iter())
+                .all(|queued| !queued.is_costly() && after_list.admit(queued.charged_bytes(), false))
         {
             (*capacity, self.list_bytes) = (after_list, 0);
             return std::mem::swap(&mut self.list, batch);
@@ -155,9 +162,9 @@ impl<T> Backlog<T> {
                 if is_void(queued) {
                     is_admitted = true;
                 } else if !queued.is_costly() {
-                    is_admitted = capacity.admit(queued.bytes, head.is_sparse);
+                    is_admitted = capacity.admit(queued.charged_bytes(), head.is_sparse);
                 } else if capacity.has_costly_turn() {
-                    is_admitted = capacity.admit_costly(queued.bytes, head.is_sparse);
+                    is_admitted = capacity.admit_costly(queued.charged_bytes(), head.is_sparse);
                 } else {
                     // The other flows pass it.
                     return false;
@@ -177,7 +184,9 @@ impl<T> Backlog<T> {
         self.list_bytes = 0;
         for queued in self.list.drain(..) {
             let bytes = queued.bytes + COMMAND_OVERHEAD_BYTES;
-            let cost = bytes.max(queued.visited_keys.saturating_mul(VISITED_KEY_BYTES));
+            let cost = bytes
+                .max(queued.produced_bytes)
+                .max(queued.visited_keys.saturating_mul(VISITED_KEY_BYTES));
             self.fair.push_weighted(
                 queued.priority,
                 queued.client,
@@ -200,6 +209,7 @@ mod tests {
             client: ClientId::new("", connection),
             bytes,
             visited_keys: 1,
+            produced_bytes: 0,
             command: (),
         }
     }

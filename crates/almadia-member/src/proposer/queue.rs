@@ -27,6 +27,8 @@ pub(super) struct QueuedProposal {
     pub(super) since: Instant,
     /// See [`WriteClass::yields_to_reserve`].
     pub(super) yields_to_reserve: bool,
+    /// See [`WriteClass::copies_values`].
+    pub(super) copies_values: bool,
 }
 
 /// The state that the callers share with the proposer.
@@ -183,11 +185,13 @@ impl ProposalQueue {
             client,
             bytes: bytes.len() as u64,
             visited_keys: class.visited_keys,
+            produced_bytes: class.produced_bytes,
             command: QueuedProposal {
                 bytes: bytes.clone(),
                 tx,
                 since: Instant::now(),
                 yields_to_reserve: class.yields_to_reserve,
+                copies_values: class.copies_values,
             },
         };
         let (shed, is_ready) = {

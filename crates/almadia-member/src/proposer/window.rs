@@ -119,8 +119,12 @@ impl WindowCapacity {
         if self.used >= self.window {
             return false;
         }
-        // Two commands of any size fit, so that one is sent while the other is synced.
-        self.used += bytes.max(COMMAND_BYTES_MIN).min(self.window.div_ceil(2));
+        // Two requests of any size fit, so that one is sent while the other is synced. A command that produces more than
+        // the largest window fills it.
+        self.used += match bytes > BYTES_MAX {
+            true => BYTES_MAX,
+            false => bytes.max(COMMAND_BYTES_MIN).min(self.window.div_ceil(2)),
+        };
         true
     }
 

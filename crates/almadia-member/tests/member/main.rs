@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on may panic")]
 
 mod applying;
+mod back_pressure;
 mod batching;
 mod captured_log;
 mod catching_up;

@@ -72,11 +72,31 @@ async fn list<B: Backend>(
     caller: &Caller,
     request: &pb::AlarmRequest,
 ) -> Result<ProstResponse<pb::AlarmResponse>, ApiError> {
+    // A member that cannot write may never catch up, and must still report its alarm.
+    let freshness = match shared.backend.health().cannot_write {
+        true => Freshness::Local,
+        false => Freshness::Linearizable,
+    };
     let view = shared
-        .authorize(caller, Freshness::Linearizable, RequiredPermission::User)
+        .authorize(caller, freshness, RequiredPermission::User)
         .await?;
     let every = request.alarm == pb::AlarmType::None as i32;
-    let active = active_alarms(&shared.backend.status(view.permit()), &view);
+    let mut active = active_alarms(&shared.backend.status(view.permit()), &view);
+    drop(view);
+    // A probe names the member that it checks, so that the disk of one peer does not fail the probes of all.
+    let unable_to_write = match request.member_id {
+        0 => shared.backend.members_unable_to_write().await,
+        _ => Vec::new(),
+    };
+    for member in unable_to_write {
+        let alarm = Alarm {
+            kind: AlarmKind::NoSpace as i32,
+            member,
+        };
+        if !active.contains(&alarm) {
+            active.push(alarm);
+        }
+    }
     let wanted = active
         .into_iter()
         .filter(|alarm| every || alarm.kind == request.alarm);
