@@ -30,6 +30,8 @@ struct GuardTable {
     transfers: BTreeMap<u64, GuardedTransfer>,
     /// The requested purge index and the time since which a purge has been pending.
     requested: Option<(LogIndex, Instant)>,
+    /// The duration and the end of the last completed transfer, if the log after it was purged in the meantime.
+    wasted: Option<(Duration, Instant)>,
 }
 
 #[derive(Debug)]
@@ -44,6 +46,7 @@ struct GuardedTransfer {
 pub struct PurgeGuard {
     purge_guards: PurgeGuards,
     number: u64,
+    started_at: Instant,
 }
 
 impl PurgeGuards {
@@ -62,6 +65,7 @@ impl PurgeGuards {
         PurgeGuard {
             purge_guards: self.clone(),
             number,
+            started_at: Instant::now(),
         }
     }
 
@@ -76,6 +80,15 @@ impl PurgeGuards {
             .values()
             .map(|transfer| transfer.snapshot_index)
             .min()
+    }
+
+    /// Returns the expected duration of a transfer in flight that repeats one whose log was purged before it completed.
+    /// The expectation expires, so that a receiver that hangs does not slow the cluster down indefinitely.
+    pub fn repeated_transfer(&self) -> Option<Duration> {
+        let table = self.table();
+        let (duration, ended_at) = table.wasted?;
+        let is_in_flight = table.transfers.values().any(|transfer| transfer.until.is_none());
+        (is_in_flight && ended_at.elapsed() < 2 * duration + CATCH_UP_TIME).then_some(duration)
     }
 
     /// Records a request to purge up to `upto`. `purged` is the last index already purged.
@@ -115,8 +128,13 @@ impl PurgeGuards {
 impl PurgeGuard {
     /// Records that the snapshot has arrived, and keeps the entries after it for [`CATCH_UP_TIME`].
     pub fn keep_for_catch_up(self) {
-        if let Some(transfer) = self.purge_guards.table().transfers.get_mut(&self.number) {
-            transfer.until = Some(Instant::now() + CATCH_UP_TIME);
+        let (table, now) = (&mut *self.purge_guards.table(), Instant::now());
+        if let Some(transfer) = table.transfers.get_mut(&self.number) {
+            let is_wasted = table
+                .requested
+                .is_some_and(|(upto, _)| upto > transfer.snapshot_index);
+            transfer.until = Some(now + CATCH_UP_TIME);
+            table.wasted = is_wasted.then_some((now - self.started_at, now));
         }
     }
 }

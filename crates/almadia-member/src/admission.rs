@@ -6,6 +6,7 @@
 mod rate;
 mod writes;
 
+use crate::disk_allowance::DiskAllowance;
 use crate::gate::{CheckpointFailure, SpaceGate, WriteAccess};
 use crate::member::ProposeError;
 use crate::proposer::ProposalFailure;
@@ -59,6 +60,16 @@ pub enum SubmitError {
         /// The limit for one request.
         bytes_max: u64,
     },
+    /// The volume has no space for the tombstones of the keys that the command deletes. It was not applied.
+    #[error(
+        "the deletion needs about {bytes} bytes of disk space, but {bytes_max} are available; delete fewer keys at a time, and compact after each deletion"
+    )]
+    DeletesTooMuch {
+        /// The estimated size of the tombstones.
+        bytes: u64,
+        /// The space that is available for them.
+        bytes_max: u64,
+    },
 }
 
 impl From<SubmitError> for ProposeError {
@@ -66,7 +77,9 @@ impl From<SubmitError> for ProposeError {
         match error {
             SubmitError::Propose(error) => error,
             SubmitError::RateLimited { .. } => Self::Busy,
-            SubmitError::LowPriority { .. } | SubmitError::CopiesTooMuch { .. } => Self::NoSpace,
+            SubmitError::LowPriority { .. }
+            | SubmitError::CopiesTooMuch { .. }
+            | SubmitError::DeletesTooMuch { .. } => Self::NoSpace,
         }
     }
 }
@@ -135,7 +148,10 @@ impl Admission {
 
     /// Checks a forwarded proposal. All writes go through the leader, so rate limits apply cluster-wide.
     pub(crate) fn admit_forwarded(&self, proposal: &Proposal, view: &View) -> Result<(), Rejection> {
-        let access = self.gate.access();
+        let mut access = self.gate.access();
+        if !self.gate.allowance().take(proposal.bytes().len() as u64, 0) {
+            access = access.max(WriteAccess::Reserve);
+        }
         // A command copies each value at most once, and may always copy a quarter of the budget.
         let may_lack_memory = self.gate.do_checkpoints_fail()
             || view.sizes().live_bytes > view.memory_plan().budget_bytes() / 4;
@@ -152,6 +168,13 @@ impl Admission {
         }
     }
 
+    /// Charges a command that stores data to the free space when it leaves the queue. Returns false if it does not fit,
+    /// unless this member is full and defers to a leader that has space.
+    pub(crate) fn fits_disk(&self, entry_bytes: u64, copied_bytes: u64) -> bool {
+        self.gate.allowance().take(entry_bytes, copied_bytes)
+            || self.gate.is_disk_low() && self.gate.local_access() == WriteAccess::Everything
+    }
+
     /// Repeats the checks of memory for an encoded entry that leaves the queue.
     pub(crate) fn still_fits(&self, entry: &Bytes, view: &View) -> bool {
         let Ok(Entry { command, .. }) = Entry::decode_bytes(entry.clone()) else {
@@ -159,6 +182,7 @@ impl Admission {
         };
         !command.kind.as_ref().is_some_and(almadia_store::stores)
             || self.fits_memory(view.growth(&command), view)
+            || self.unblocks_checkpoints(&command, view.growth(&command), view)
     }
 
     /// Whether a command that stores data can be applied. While checkpoints fail, it must not wait for one, because it
@@ -180,7 +204,14 @@ impl Admission {
         view: &View,
         access: WriteAccess,
     ) -> Result<WriteClass, Rejection> {
-        if access == WriteAccess::Nothing {
+        let is_full = access >= WriteAccess::Reserve && self.gate.is_disk_low();
+        if is_full && self.unblocks_checkpoints(command, growth, view) {
+            return Ok(WriteClass::default());
+        }
+        if access == WriteAccess::Nothing && !command.kind.as_ref().is_some_and(frees_much) {
+            return Err(Rejection::NoSpace);
+        }
+        if is_full && self.gate.allowance().deletes_too_much(command, growth, view) {
             return Err(Rejection::NoSpace);
         }
         let Some(kind) = &command.kind else {
@@ -225,6 +256,23 @@ impl Admission {
         })
     }
 
+    fn unblocks_checkpoints(&self, command: &Command, growth: Growth, view: &View) -> bool {
+        matches!(command.kind, Some(Kind::Put(_)))
+            && self.gate.do_checkpoints_fail()
+            && DiskAllowance::needs_revision(growth, view)
+    }
+
+    /// Returns the error for a deletion that does not fit on the volume, if `command` is one.
+    fn oversized_deletion(&self, command: &Command, view: &View) -> Option<SubmitError> {
+        let allowance = self.gate.allowance();
+        allowance
+            .deletes_too_much(command, view.growth(command), view)
+            .then(|| SubmitError::DeletesTooMuch {
+                bytes: view.range_deletion_bytes(command),
+                bytes_max: allowance.tombstone_bytes_max(),
+            })
+    }
+
     fn take_reserved_grant(&self) -> bool {
         let charge = RateCharge {
             prefix: &Bytes::new(),
@@ -261,20 +309,23 @@ impl Admission {
             ProposalFailure::Error(ProposeError::NoSpace) if is_oversized() => SubmitError::CopiesTooMuch {
                 bytes_max: view.copied_bytes_max(),
             },
-            ProposalFailure::Error(ProposeError::NoSpace) => kind()
-                .and_then(|kind| writes::low_priority_prefix(&kind, view.quotas()))
-                .map_or(ProposeError::NoSpace.into(), |prefix| SubmitError::LowPriority {
-                    prefix,
-                }),
+            ProposalFailure::Error(ProposeError::NoSpace) => command()
+                .and_then(|command| self.oversized_deletion(&command, view))
+                .or_else(|| {
+                    kind()
+                        .and_then(|kind| writes::low_priority_prefix(&kind, view.quotas()))
+                        .map(|prefix| SubmitError::LowPriority { prefix })
+                })
+                .unwrap_or(ProposeError::NoSpace.into()),
             ProposalFailure::Error(error) => error.into(),
         };
         match &error {
             SubmitError::RateLimited { .. } => self.rejected.rate.inc(),
             SubmitError::LowPriority { .. } => self.rejected.low_priority.inc(),
             SubmitError::Propose(ProposeError::Busy) => self.rejected.overload.inc(),
-            SubmitError::Propose(ProposeError::NoSpace) | SubmitError::CopiesTooMuch { .. } => {
-                self.rejected.no_space.inc()
-            }
+            SubmitError::Propose(ProposeError::NoSpace)
+            | SubmitError::CopiesTooMuch { .. }
+            | SubmitError::DeletesTooMuch { .. } => self.rejected.no_space.inc(),
             SubmitError::Propose(_) => {}
         }
         error
@@ -305,6 +356,16 @@ impl Admission {
                 counter.get(),
             );
         }
+    }
+}
+
+/// Whether a command is worth the rest of the last WAL file. The checkpoint that frees other files may not fit without it.
+fn frees_much(kind: &Kind) -> bool {
+    match kind {
+        Kind::Compact(_) => true,
+        Kind::DeleteRange(delete) => !delete.range_end.is_empty(),
+        Kind::LeaseRevoke(revoke) => revoke.expired_in_term == 0,
+        _ => false,
     }
 }
 

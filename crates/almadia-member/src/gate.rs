@@ -3,6 +3,7 @@
 //! Commands are checked before they are appended, because all members must apply every committed entry. The write gate
 //! restricts commands in stages ([`WriteAccess`]), and reopens automatically.
 
+use crate::disk_allowance::DiskAllowance;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
@@ -14,7 +15,7 @@ pub enum DiskSpace {
     Sufficient,
     /// Commands that store data are rejected; those that free space are accepted.
     Low,
-    /// The WAL has no space for its next file: every command is rejected.
+    /// The WAL has no space for its next file: only range deletions, revocations and compactions are accepted.
     Exhausted,
 }
 
@@ -76,6 +77,7 @@ pub(crate) enum CheckpointFailure {
 #[derive(Clone, Debug, Default)]
 pub struct SpaceGate {
     disk_space: Arc<AtomicU8>,
+    allowance: Arc<DiskAllowance>,
     /// Bitmask of the limits that have been reached.
     reached: Arc<AtomicU8>,
     /// Bitmasks of the resources that are near or over their limit (`narrow`) and that have exhausted their reserve.
@@ -91,6 +93,10 @@ impl SpaceGate {
     /// Updates the disk space level. Returns true if it changed.
     pub fn set(&self, disk_space: DiskSpace) -> bool {
         self.disk_space.swap(disk_space as u8, Ordering::Relaxed) != disk_space as u8
+    }
+
+    pub(crate) fn allowance(&self) -> &DiskAllowance {
+        &self.allowance
     }
 
     /// Sets whether a limit is reached. Returns true if that changed.
@@ -242,7 +248,11 @@ mod tests {
             gate.set(DiskSpace::Low);
             assert_eq!(admits(&command), admitted, "{command:?}");
             gate.set(DiskSpace::Exhausted);
-            assert!(!admits(&command), "{command:?}");
+            assert_eq!(
+                admits(&command),
+                matches!(command.kind, Some(Kind::Compact(_))),
+                "{command:?}"
+            );
             gate.set(DiskSpace::Sufficient);
             for limit in [ResourceLimit::Memory, ResourceLimit::Quota] {
                 assert!(gate.set_reached(limit, true) && !gate.set_reached(limit, true));

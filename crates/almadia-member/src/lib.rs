@@ -10,6 +10,7 @@ pub mod backup;
 pub mod bootstrap;
 mod corruption_check;
 mod database_size;
+mod disk_allowance;
 pub mod event_log;
 pub mod fair_queue;
 mod forward;

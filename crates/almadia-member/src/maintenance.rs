@@ -36,7 +36,7 @@ const TICK: Duration = Duration::from_millis(500);
 /// Maximum time from the first uncheckpointed change to the next checkpoint.
 const CHECKPOINT_AGE: Duration = Duration::from_secs(60);
 
-/// Replaces [`CHECKPOINT_AGE`] after a failed checkpoint, and while the WAL is short of space.
+/// Replaces [`CHECKPOINT_AGE`] after a failed checkpoint, and while a checkpoint would relieve a full volume.
 const URGENT_CHECKPOINT_AGE: Duration = Duration::from_secs(2);
 
 /// Maximum log growth between checkpoints. A restart replays this many bytes, and the log keeps up to twice as many. A
@@ -213,7 +213,8 @@ impl Maintenance {
             .bytes
             .saturating_sub(last.bytes)
             .max(unsaved_bytes);
-        let age_max = if has_failed || log_is_short {
+        let holds_headroom = self.gate.is_disk_low() && demand.unsaved_tombstone_bytes > 0;
+        let age_max = if has_failed || log_is_short || holds_headroom {
             URGENT_CHECKPOINT_AGE
         } else {
             CHECKPOINT_AGE
@@ -259,9 +260,11 @@ impl Maintenance {
             (
                 spares.err(),
                 keeper.rewrite_bytes_max() + 2 * keeper.manifest_bytes(),
+                keeper.reserve_bytes(),
             )
         };
-        let (spares, rewrite_bytes) = self.on_keeper(work).await?;
+        let (spares, rewrite_bytes, reserve_bytes) = self.on_keeper(work).await?;
+        files.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
         files.rewrite_bytes.store(rewrite_bytes, Ordering::Relaxed);
         if matches!(spares, Some(WalError::Closed)) {
             // The member is stopping, which says nothing about its disk.
@@ -303,6 +306,8 @@ impl Maintenance {
                     self.check_space(volumes, files, &mut reserve)
                 }
                 Err(error) => {
+                    self.gate.allowance().renew(u64::MAX, u64::MAX);
+                    self.wal.leave_free(0);
                     if set_flag(&files.space_unknown, true) {
                         tracing::warn!(%error, "failed to read the free space of the data volume; low disk space will not be detected");
                     }
@@ -363,10 +368,18 @@ impl Maintenance {
         }
     }
 
-    /// Tells the WAL, purges and garbage collection how much space must stay free.
+    /// Tells admission, the WAL, purges and garbage collection how much space must stay free.
     fn share_requirement(&self, need: SpaceRequirement, volumes: Volumes, files: &DiskState) {
+        let (free_bytes, kept_bytes) = (
+            volumes.data.free_bytes,
+            need.checkpoint_bytes + need.deletion_bytes,
+        );
+        let available_bytes = free_bytes.saturating_add(files.reserve_bytes.load(Ordering::Relaxed));
+        self.gate
+            .allowance()
+            .renew(free_bytes.saturating_sub(kept_bytes), available_bytes);
         if volumes.is_shared {
-            self.wal.leave_free(need.checkpoint_bytes + need.deletion_bytes);
+            self.wal.leave_free(kept_bytes);
         }
         let wal_bytes_min = if volumes.is_shared {
             need.spare_bytes
@@ -416,7 +429,8 @@ impl Maintenance {
                     tracing::error!(
                         free_mib,
                         volume,
-                        "no disk space for the next WAL file. All writes are rejected until you free up space or enlarge the volume"
+                        "no disk space for the next WAL file. Writes are rejected until you delete a range and compact, free up \
+                         space, or enlarge the volume"
                     );
                 }
             }
@@ -437,6 +451,8 @@ impl Maintenance {
 struct DiskState {
     /// The free space that garbage collection needs for one segment and its manifests.
     rewrite_bytes: AtomicU64,
+    /// The size of the store's reserve file.
+    reserve_bytes: AtomicU64,
     /// The free space on the data volume at which puts are accepted.
     headroom_bytes: AtomicU64,
     /// The log has little or no space to grow.

@@ -147,6 +147,7 @@ impl Proposer {
                 .map(QueuedCommand::charged_bytes)
                 .fold(0, u64::saturating_add);
             let proposals = self.register(standing.term, time_ms, &mut batch);
+            let log_bytes = proposals.iter().map(|it| it.bytes().len() as u64).sum();
             let (Some(first), Some(last)) = (proposals.first(), proposals.last()) else {
                 continue;
             };
@@ -169,11 +170,15 @@ impl Proposer {
                 self.closed_loop
                     .record_batch(count, self.inbox.backlog().len(), sent_at..Instant::now());
             }
-            self.throttle(charged_bytes).await;
+            self.throttle(charged_bytes, log_bytes).await;
         }
     }
 
-    async fn throttle(&mut self, sent_bytes: u64) {
+    async fn throttle(&mut self, sent_bytes: u64, log_bytes: u64) {
+        if let Some(until) = self.inbox.admission.gate().allowance().pace(log_bytes) {
+            self.settle();
+            tokio::time::sleep_until(until).await;
+        }
         let view = self.consensus.view();
         let backlog = (view.backlog_bytes(), view.backlog_bytes_max());
         drop(view);
@@ -268,7 +273,15 @@ impl Proposer {
                 || (checkpoints_fail || command.copies_values)
                     && !admission.still_fits(&command.bytes, &self.consensus.view())
         };
-        for queued in batch.extract_if(.., |queued| is_rejected(&queued.command)) {
+        let lacks_space = |queued: &QueuedCommand<QueuedProposal>| {
+            let copied_bytes = if queued.command.copies_values {
+                queued.produced_bytes
+            } else {
+                0
+            };
+            queued.command.yields_to_reserve && !admission.fits_disk(queued.bytes, copied_bytes)
+        };
+        for queued in batch.extract_if(.., |queued| is_rejected(&queued.command) || lacks_space(queued)) {
             let _ = queued.command.tx.send(ProposalResult::NoSpace);
         }
     }

@@ -38,6 +38,7 @@ pub struct TestStorage {
     sync_time: SyncLatency,
     job_time: SyncLatency,
     apply_pace: Option<ApplyPace>,
+    has_small_wal: bool,
     log: JoinSet<()>,
     log_is_closed: Arc<AtomicBool>,
 }
@@ -65,6 +66,15 @@ impl TestStorage {
         }
     }
 
+    /// Uses WAL files of 256 KiB, so that a member fits on a volume that is quick to fill.
+    #[must_use]
+    pub fn with_small_wal(self) -> Self {
+        Self {
+            has_small_wal: true,
+            ..self
+        }
+    }
+
     /// Creates a driver with a memory budget for the store.
     pub fn paged(paging: Arc<PagingBudget>) -> Self {
         Self {
@@ -84,7 +94,11 @@ impl StorageDriver for TestStorage {
     }
 
     fn log_options(&mut self, life: Box<dyn FnMut() -> u64 + Send>) -> Options {
-        Options::new(life, Box::new(|error| panic!("the log failed: {error}")))
+        let mut options = Options::new(life, Box::new(|error| panic!("the log failed: {error}")));
+        if self.has_small_wal {
+            (options.segment_bytes_min, options.segment_bytes_max) = (256 * 1024, 256 * 1024);
+        }
+        options
     }
 
     fn drive_log(&mut self, _: &Wal, writer: Writer) -> io::Result<()> {

@@ -403,6 +403,11 @@ impl Consensus {
         self.state.purge_guards.purgeable()
     }
 
+    /// Returns the expected duration of a snapshot transfer that repeats one whose log was purged too early.
+    pub fn repeated_transfer(&self) -> Option<Duration> {
+        self.state.purge_guards.repeated_transfer()
+    }
+
     /// Returns the space available for a snapshot on a follower that recently rejected one for lack of disk space.
     pub fn snapshot_bytes_max(&self) -> Option<u64> {
         self.state.shortage.available_bytes()

@@ -291,6 +291,7 @@ impl ForwardSession {
         drop(view);
         // The proposals enter the log before the rejections are sent: when the connection breaks in between, the log has what was accepted.
         let rejections = self.rejections(term);
+        let log_bytes = append.iter().map(|it| it.bytes().len() as u64).sum();
         self.consensus.submit(append, term, &rejections).await.ok()?;
         for rejection in [Rejection::NotLeader, Rejection::NoSpace, Rejection::RateLimit] {
             let tickets = refused
@@ -305,6 +306,9 @@ impl ForwardSession {
                 )
                 .await?;
             }
+        }
+        if let Some(until) = self.admission.gate().allowance().pace(log_bytes) {
+            tokio::time::sleep_until(until).await;
         }
         Some(())
     }

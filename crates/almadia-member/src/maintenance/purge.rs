@@ -30,13 +30,31 @@ impl Maintenance {
         let (usage, replicated) = (self.log_usage(progress.applied), self.consensus.replicated());
         let usual = previous.min(retention.purgeable(usage, replicated.iter().map(|(_, last)| *last)));
         // A late follower then gets a snapshot; that is better than a log that cannot continue.
-        let unneeded = if self.wal.waits_for_room() || self.gate.rejects_all_writes() {
-            progress.applied
+        let unneeded = if self.wal.waits_for_room() {
+            usual.max(retention.purgeable_when_full(
+                LogUsage {
+                    transferred: None,
+                    ..usage
+                },
+                &replicated,
+                0,
+            ))
         } else if self.gate.is_disk_low() {
             usual.max(retention.purgeable_when_full(usage, &replicated, self.wal.next_spare_bytes()))
         } else {
             usual
         };
+        let repeated = self.consensus.repeated_transfer();
+        let rate = repeated.and_then(|duration| retention.transfer_rate(usage, duration));
+        if self.gate.allowance().limit_log_rate(rate)
+            && let Some(bytes_per_second) = rate
+        {
+            tracing::warn!(
+                bytes_per_second,
+                "limiting writes until a member has installed its snapshot, because the log would outgrow its volume. \
+                 Enlarge the volume of the WAL"
+            );
+        }
         retention.note_replicated(replicated);
         let upto = index.min(unneeded);
         assert!(
@@ -65,6 +83,11 @@ impl Maintenance {
             applied,
             snapshot_bytes: self.sizes.disk_bytes.get(),
             free_bytes: self.disk.wal_space().map_or(u64::MAX, |space| space.free_bytes),
+            own_volume_bytes: self
+                .disk
+                .separate_wal_space()
+                .and_then(Result::ok)
+                .map(|space| space.free_bytes.saturating_add(self.wal.disk_bytes())),
             transferred: self.consensus.purgeable(),
         }
     }

@@ -4,6 +4,7 @@
 
 use almadia_command::{LogIndex, MemberId};
 use std::collections::VecDeque;
+use std::time::Duration;
 
 /// Number of applied entries that every member retains, capped in bytes at half a checkpoint interval.
 const KEPT_ENTRIES: u64 = 10_000;
@@ -17,6 +18,12 @@ const FREE_SPACE_SHARE: u64 = 8;
 /// checkpoint intervals. A follower that needs more is receiving data more slowly than clients write it.
 const TRANSFER_FREE_SPACE_SHARE: u64 = 2;
 
+/// On a volume of its own, the log for a transfer may instead reach this multiple of the free space.
+const OWN_VOLUME_FACTOR: u64 = 2;
+
+/// Writes are not slowed down further for a transfer that takes longer than this.
+const PACED_TRANSFER_MAX: Duration = Duration::from_secs(300);
+
 /// Maximum number of log size samples per checkpoint interval.
 const SAMPLES_PER_CHECKPOINT: u64 = 256;
 
@@ -26,6 +33,8 @@ pub(super) struct LogUsage {
     pub(super) applied: LogIndex,
     pub(super) snapshot_bytes: u64,
     pub(super) free_bytes: u64,
+    /// With `--wal-dir`, the size of the log's files plus the free space.
+    pub(super) own_volume_bytes: Option<u64>,
     /// The highest index that active snapshot transfers allow to be purged, or `None` if there are none.
     pub(super) transferred: Option<LogIndex>,
 }
@@ -81,14 +90,31 @@ impl LogRetention {
             .map(|last| if last.0 == 0 { earliest } else { last })
             .filter(|last| *last >= earliest);
 
-        let transfer_bytes = (usage.snapshot_bytes + 2 * self.checkpoint_bytes)
-            .min(usage.free_bytes / TRANSFER_FREE_SPACE_SHARE);
+        let transfer_bytes = self.transfer_bytes_max(usage).min(match usage.own_volume_bytes {
+            Some(_) => usage.free_bytes.saturating_mul(OWN_VOLUME_FACTOR),
+            None => usage.free_bytes / TRANSFER_FREE_SPACE_SHARE,
+        });
         let transfer = usage
             .transferred
             .map(|last| last.max(self.keeping(transfer_bytes)));
         lagging
             .chain(transfer)
             .fold(usual.min(usage.applied), LogIndex::min)
+    }
+
+    /// Returns the bytes per second at which the log outlasts a transfer of twice `duration`. Returns `None` if the volume
+    /// is not what limits the log, because the receiver is then slower than the clients and must not delay them.
+    pub(super) fn transfer_rate(&self, usage: LogUsage, duration: Duration) -> Option<u64> {
+        let capacity_bytes = match usage.own_volume_bytes {
+            Some(bytes) => bytes / (OWN_VOLUME_FACTOR + 1) * OWN_VOLUME_FACTOR,
+            None => usage.free_bytes / (TRANSFER_FREE_SPACE_SHARE + 1),
+        };
+        let seconds = duration.min(PACED_TRANSFER_MAX).as_secs() + 1;
+        (capacity_bytes < self.transfer_bytes_max(usage)).then_some(capacity_bytes / (2 * seconds))
+    }
+
+    fn transfer_bytes_max(&self, usage: LogUsage) -> u64 {
+        usage.snapshot_bytes + 2 * self.checkpoint_bytes
     }
 
     /// Returns the highest index that may be purged while the volume is nearly full. Peers may be as full, with no
@@ -137,6 +163,7 @@ mod tests {
         applied: LogIndex(APPLIED),
         snapshot_bytes: 4_000 * MB,
         free_bytes: 100_000 * MB,
+        own_volume_bytes: None,
         transferred: None,
     };
 

@@ -1,10 +1,11 @@
 //! Tests snapshot transfers with link failures and nearly full volumes.
 
+use crate::random_fills::compact_all;
 use almadia_command::{Compact, Kind, MemberId, Put};
 use almadia_consensus::Lane;
-use almadia_disk::Disk;
+use almadia_disk::{Disk, MemDisk};
 use almadia_member::Member;
-use almadia_test_cluster::{TestCluster, drop_log, get};
+use almadia_test_cluster::{SyncLatency, TestCluster, TestStorage, drop_log, get, put};
 use almadia_test_support::TestRng;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -69,6 +70,39 @@ async fn snapshot_transfer_resumes_after_receiver_crash() {
     assert!(get(&member, "23").await == Some(noise(23)));
     let sent = snapshot_bytes(&world);
     assert!(sent < BYTES / 4 * 5, "{sent} bytes were sent for {BYTES}");
+}
+
+/// Clients would write more than the WAL volume during each installation. They are slowed down, but no put fails.
+#[tokio::test(start_paused = true)]
+async fn follower_catches_up_although_its_installation_outlasts_the_wal_volume() {
+    let (mut world, job_time) = (TestCluster::new(3), SyncLatency::default());
+    let [late, one, other] = world.ids()[..] else {
+        unreachable!()
+    };
+    for id in [one, other] {
+        world.wal_disks.insert(id, MemDisk::new());
+        world.wal_disks[&id].set_capacity(8 << 20);
+        world
+            .start_with(id, TestStorage::default().with_small_wal())
+            .await;
+    }
+    let leader = world.member(world.leader().await);
+    drop_log(&leader).await;
+    job_time.set(Duration::from_millis(700));
+    let follower = world
+        .start_with(late, TestStorage::default().with_job_time(job_time))
+        .await;
+    let command = put("key", &"x".repeat(100_000));
+    let write = async {
+        while follower.view().revision().0 + 1 < leader.view().revision().0 {
+            leader.propose(command.clone()).await.unwrap();
+            leader.propose(compact_all(&leader)).await.unwrap();
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(Duration::from_secs(120), write)
+        .await
+        .expect("the follower catches up");
 }
 
 /// After the compaction, a third of the file data is garbage, which is below the garbage collection threshold.

@@ -3,10 +3,11 @@
 //! The volumes are small enough for a few hundred writes to fill them. The tests run in virtual time.
 
 use crate::captured_log::CapturedLog;
+use crate::random_fills::{compact_all, delete_range};
 use almadia_command::{Command, Compact, Kind};
 use almadia_disk::{Disk, MemDisk};
-use almadia_member::{Member, ProposeError};
-use almadia_test_cluster::{TestCluster, delete, drop_log, get, put};
+use almadia_member::{ClientId, Member, ProposeError, SubmitError};
+use almadia_test_cluster::{TestCluster, TestStorage, delete, drop_log, get, put};
 use almadia_test_support::TestRng;
 use std::ops::Range;
 use std::time::Duration;
@@ -111,12 +112,7 @@ async fn deletion_frees_volume_too_full_for_a_checkpoint() {
     world.disk(id).set_capacity(200 * MIB);
     let member = world.start(id).await;
     world.leader().await;
-    let leave_free = |bytes: u64| {
-        let space = world.disk(id).space().unwrap();
-        world
-            .disk(id)
-            .set_capacity(space.total_bytes - space.free_bytes + bytes);
-    };
+    let leave_free = |bytes| leave_free(world.disk(id), bytes);
     let write = async |numbers: Range<u64>| {
         for number in numbers {
             let command = put(&format!("key-{number}"), &noise(number, 64 * 1024));
@@ -314,10 +310,90 @@ async fn follower_with_full_disk_does_not_count_towards_quorum() {
     }
 }
 
-/// Lets other files take all free space.
-fn exhaust(disk: &MemDisk) {
+/// Lets other files take all free space except `bytes`.
+fn leave_free(disk: &MemDisk, bytes: u64) {
     let space = disk.space().unwrap();
-    disk.set_capacity(space.total_bytes - space.free_bytes);
+    disk.set_capacity(space.total_bytes - space.free_bytes + bytes);
+}
+
+/// Starts a member whose files hold 2 MiB of keys, spread evenly over the prefixes `a` to `p`.
+async fn with_long_keys() -> (TestCluster, Member) {
+    let world = TestCluster::new(1);
+    let id = world.ids()[0];
+    world.disk(id).set_capacity(16 * MIB);
+    let member = world
+        .start_with(id, TestStorage::default().with_small_wal())
+        .await;
+    for (prefix, number) in ('a'..='p').cycle().zip(0..256) {
+        member
+            .propose(put(&format!("{prefix}{}", noise(number, 8192)), ""))
+            .await
+            .unwrap();
+    }
+    member.checkpoint_and_purge_all().await.unwrap();
+    // A shortage purges the log, so that the next one cannot be relieved in that way.
+    leave_free(world.disk(id), 100_000);
+    sleep(Duration::from_secs(4)).await;
+    world.disk(id).set_capacity(16 * MIB);
+    sleep(Duration::from_secs(1)).await;
+    (world, member)
+}
+
+/// Deletes the keys of a prefix, and halves each range that the member rejects.
+async fn delete_in_parts(member: &Member, prefix: u8) {
+    let mut ranges = vec![(b'!', b'~')];
+    while let Some((first, end)) = ranges.pop() {
+        let (command, middle) = (
+            delete_range(&[prefix, first], &[prefix, end]),
+            first.midpoint(end),
+        );
+        match member.submit(command.into(), ClientId::default()).await {
+            Err(SubmitError::DeletesTooMuch { .. }) if first < middle => {
+                ranges.extend([(first, middle), (middle, end)])
+            }
+            result => assert!(result.is_ok(), "{result:?}"),
+        }
+    }
+}
+
+/// Follows "Writes are refused" in the manual, on a volume that other files have filled.
+#[tokio::test(start_paused = true)]
+async fn oversized_deletion_is_rejected_and_smaller_ones_free_the_volume() {
+    for free_bytes in [150_000, 600_000] {
+        let (world, member) = with_long_keys().await;
+        leave_free(world.disk(world.ids()[0]), free_bytes);
+        sleep(Duration::from_secs(1)).await;
+        let refused = member
+            .submit(delete_range(b"a", b"z").into(), ClientId::default())
+            .await;
+        assert!(
+            matches!(refused, Err(SubmitError::DeletesTooMuch { .. })),
+            "{refused:?}"
+        );
+        for prefix in b'a'..=b'p' {
+            delete_in_parts(&member, prefix).await;
+            member.propose(compact_all(&member)).await.unwrap();
+            sleep(Duration::from_millis(500)).await;
+        }
+        sleep(Duration::from_secs(3)).await;
+        member.propose(put("small", "")).await.unwrap();
+        member.propose(compact_all(&member)).await.unwrap();
+        until("puts resume", || !member.status().no_space).await;
+    }
+}
+
+/// Follows the manual after a deletion whose tombstones do not fit, as an expired lease or an earlier release leaves it.
+#[tokio::test(start_paused = true)]
+async fn one_more_write_and_compaction_free_the_volume() {
+    let (world, member) = with_long_keys().await;
+    leave_free(world.disk(world.ids()[0]), 20_000);
+    member.propose(delete_range(b"a", b"z")).await.unwrap();
+    member.propose(compact_all(&member)).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    member.propose(put("first", "")).await.unwrap();
+    member.propose(put("second", "")).await.unwrap_err();
+    member.propose(compact_all(&member)).await.unwrap();
+    accepted_within(&member, put("second", ""), Duration::from_secs(5)).await;
 }
 
 /// The last checkpoint and the log after it suffice, so the transfer needs no free space.
@@ -334,7 +410,7 @@ async fn full_member_sends_snapshot() {
     drop_log(&leader).await;
     leader.propose(put("unsaved", "1")).await.unwrap();
     for id in world.ids().into_iter().filter(|id| *id != late) {
-        exhaust(world.disk(id));
+        leave_free(world.disk(id), 0);
     }
     sleep(Duration::from_secs(1)).await;
     world.isolate(late, false);
@@ -354,7 +430,7 @@ async fn follower_with_full_wal_volume_reuses_its_files() {
     let follower = world.ids().into_iter().find(|other| *other != id).unwrap();
     let (leader, full) = (world.member(id), world.member(follower));
     sleep(Duration::from_secs(1)).await;
-    exhaust(&world.wal_disks[&follower]);
+    leave_free(&world.wal_disks[&follower], 0);
     let command = put("key", &noise(0, 256 * 1024));
     while !full.log_waits_for_room() {
         leader.propose(command.clone()).await.unwrap();

@@ -5,7 +5,7 @@
 use almadia_command::{
     Command, Compact, DeleteRange, Kind, LeaseGrant, LeaseRevoke, Operation, OperationKind, Put, Txn,
 };
-use almadia_disk::MemDisk;
+use almadia_disk::{Disk, MemDisk};
 use almadia_member::{Member, ProposeError};
 use almadia_store::PagingBudget;
 use almadia_test_cluster::{TestCluster, TestStorage, put};
@@ -47,17 +47,17 @@ impl Scenario {
     fn draw(rng: &mut TestRng) -> Self {
         use Deletion::{OneRange, RangePerGroup, Revocation, SingleKeys};
         let has_wal_dir = rng.one_in(2);
-        let record_bytes = rng.pick(&[2_000, 8_000, 30_000, 200_000]);
+        let record_bytes = rng.pick(&[1_500, 4_000, 10_000, 30_000]);
         let key_bytes = (record_bytes * rng.pick(&[0, 10, 50, 85, 100]) / 100).max(8);
         Self {
             members: rng.pick(&[1, 1, 3]),
             has_wal_dir,
-            volume_bytes: (if has_wal_dir { 16 } else { 40 } + rng.below(32)) * MIB,
+            volume_bytes: (if has_wal_dir { 3 } else { 5 } + rng.below(4)) * MIB,
             key_bytes,
             padding_bytes: rng.pick(&[0, 0, key_bytes]),
             value_bytes: record_bytes - key_bytes,
             copies_values: rng.one_in(4),
-            pause: Duration::from_millis(rng.pick(&[2, 20, 60])),
+            pause: Duration::from_millis(rng.pick(&[0, 10, 40])),
             deletion: rng.pick(&[OneRange, OneRange, RangePerGroup, SingleKeys, Revocation]),
             deleted_groups: rng.pick(&[1, 2, GROUPS, GROUPS]),
         }
@@ -69,17 +69,19 @@ impl Scenario {
             world.disk(id).set_capacity(self.volume_bytes);
             if self.has_wal_dir {
                 let wal = MemDisk::new();
-                wal.set_capacity(128 * MIB);
+                wal.set_capacity(16 * MIB);
                 world.wal_disks.insert(id, wal);
             }
             let paging = PagingBudget::new(1024 * MIB, |work| work());
-            world.start_with(id, TestStorage::paged(paging)).await;
+            world
+                .start_with(id, TestStorage::paged(paging).with_small_wal())
+                .await;
         }
         world
     }
 
     fn keys_per_txn(&self) -> usize {
-        400_000 / (self.key_bytes + self.padding_bytes + self.value_bytes)
+        64_000 / (self.key_bytes + self.padding_bytes + self.value_bytes)
     }
 
     /// Writes until puts stay rejected, and returns the keys.
@@ -148,8 +150,32 @@ impl Scenario {
         }
     }
 
-    async fn run(&self, rng: &mut TestRng) -> Result<(), &'static str> {
+    async fn run(&self, rng: &mut TestRng) -> Result<(), String> {
         let world = self.start().await;
+        let describe = |id| {
+            let (member, disk) = (world.member(id), world.disk(id));
+            let status = member.status();
+            format!(
+                "{:?}",
+                (
+                    status.applied,
+                    status.last_log,
+                    member.health(),
+                    disk.space(),
+                    disk.list("wal")
+                )
+            )
+        };
+        let result = self.fill_and_free(&world, rng).await;
+        result.map_err(|failure| {
+            format!(
+                "{failure}: {:#?}",
+                Vec::from_iter(world.ids().into_iter().map(describe))
+            )
+        })
+    }
+
+    async fn fill_and_free(&self, world: &TestCluster, rng: &mut TestRng) -> Result<(), &'static str> {
         let member = world.member(world.leader().await);
         let keys = self.fill(&member, rng).await;
         for deletion in self.deletions(keys) {
@@ -214,7 +240,7 @@ async fn is_accepted(member: &Member, command: Command, seconds: u64) -> bool {
 
 #[test]
 fn deleting_and_compacting_makes_full_members_writable() {
-    let seeds = std::env::var("ALMADIA_FILL_SEEDS").unwrap_or_else(|_| "0..4".to_owned());
+    let seeds = std::env::var("ALMADIA_FILL_SEEDS").unwrap_or_else(|_| "0..8".to_owned());
     let (first, end) = seeds.split_once("..").expect("a range of seeds");
     let failures = (first.parse().unwrap()..end.parse().unwrap()).filter_map(|seed: u64| {
         let mut rng = TestRng::new(seed);

@@ -11,6 +11,7 @@ use super::footprint::TombstoneScan;
 use super::full_volume::FailedAttempt;
 use super::garbage::GarbageStats;
 use super::manifest::Manifest;
+use super::reserve;
 use super::rewrite::SegmentRewrite;
 use crate::paging::Pager;
 
@@ -154,6 +155,14 @@ impl DiskStore {
         let segments = self.current.segments.iter();
         let sizes = segments.map(|it| it.bytes - it.compressed_bytes(it.counts.tombstone_bytes));
         sizes.fold(self.sized_options().segment_bytes, u64::max)
+    }
+
+    /// Returns the size of the reserve, which a checkpoint may use after a compaction.
+    pub fn reserve_bytes(&self) -> u64 {
+        match self.options.reserve_bytes_max {
+            0 => 0,
+            _ => reserve::bytes(self.disk.as_ref()),
+        }
     }
 
     /// Gives up the previous checkpoint, so that its files are removed and the log may be purged up to the newest one.

@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use almadia_command::{LeaseId, Revision};
+use almadia_command::{Command, DeleteRange, Kind, LeaseId, Operation, OperationKind, Revision, Txn};
 
 use super::block::{BlockEncoder, StoredRecord};
 use super::disk_store::DiskStore;
@@ -50,6 +50,8 @@ struct RecordTotals {
     created_bytes: u64,
     /// The same for each key that was deleted.
     deleted_bytes: u64,
+    /// The number of live keys. Like the sizes, it includes those of a pending range tombstone.
+    key_count: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -82,7 +84,9 @@ impl DiskFootprint {
             (true, true) => self.totals.deleted_bytes += tombstone_bytes(),
             _ => {}
         }
+        self.totals.key_count -= u64::from(was_live);
         if !record.is_tombstone() {
+            self.totals.key_count += 1;
             self.totals.put_bytes +=
                 record.encoded_len() + record.provenance_bytes().len() as u64 + RECORD_OVERHEAD_BYTES;
         }
@@ -115,6 +119,51 @@ impl View {
             deletion_bytes: raw_bytes.min(baseline.compressed_bytes + unscanned_bytes),
         }
     }
+
+    /// Estimates the size on disk of the tombstones for the ranges or the lease that `command` deletes. All keys are
+    /// assumed to have the same size.
+    pub fn range_deletion_bytes(&self, command: &Command) -> u64 {
+        let count = match &command.kind {
+            Some(Kind::DeleteRange(delete)) => keys_in_range(self, delete),
+            Some(Kind::Txn(txn)) => keys_in_ranges(self, txn),
+            Some(Kind::LeaseRevoke(revoke)) => self.leases.keys_len(LeaseId(revoke.id)) as u64,
+            _ => return 0,
+        };
+        let (totals, demand) = (self.footprint.totals, self.disk_demand());
+        let share = |bytes: u64, part: u64, all: u64| {
+            (u128::from(bytes) * u128::from(part.min(all)) / u128::from(all.max(1))) as u64
+        };
+        let live_bytes = totals.created_bytes - totals.deleted_bytes;
+        let raw_bytes = share(live_bytes, count, totals.key_count);
+        share(
+            demand.deletion_bytes,
+            raw_bytes,
+            live_bytes + demand.unsaved_tombstone_bytes,
+        )
+    }
+}
+
+fn keys_in_range(view: &View, delete: &DeleteRange) -> u64 {
+    match delete.range_end.is_empty() {
+        true => 0,
+        false => {
+            view.index
+                .span(KeyBounds::new(&delete.key, &delete.range_end))
+                .inside
+                .live
+        }
+    }
+}
+
+/// Counts the keys of the larger branch. The decoder limits the recursion depth.
+fn keys_in_ranges(view: &View, txn: &Txn) -> u64 {
+    let count = |operation: &Operation| match &operation.kind {
+        Some(OperationKind::DeleteRange(delete)) => keys_in_range(view, delete),
+        Some(OperationKind::Txn(nested)) => keys_in_ranges(view, nested),
+        _ => 0,
+    };
+    let sum = |branch: &[Operation]| branch.iter().map(count).sum::<u64>();
+    sum(&txn.success).max(sum(&txn.failure))
 }
 
 impl DiskStore {

@@ -292,7 +292,7 @@ impl DiskStore {
         );
         // A rewrite that frees space may use the reserve.
         let reserve_bytes = if writable_bytes == 0 {
-            reserve::bytes(self.disk.as_ref())
+            self.reserve_bytes()
         } else {
             0
         };

@@ -6,6 +6,7 @@ mod common;
 mod crash;
 mod damage;
 mod faults;
+mod full_volume;
 mod garbage;
 mod golden;
 mod history;
