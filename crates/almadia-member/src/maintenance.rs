@@ -28,6 +28,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Polling interval for background work.
@@ -151,7 +152,11 @@ impl Maintenance {
         let mut scrubbed = Instant::now();
         let mut retention = LogRetention::new(self.checkpoint_bytes);
         loop {
-            ticks.tick().await;
+            tokio::select! {
+                biased;
+                _ = ticks.tick() => {}
+                () = files.gate_closed.notified() => {}
+            }
             if scrubbed.elapsed() >= SCRUB_INTERVAL {
                 scrubbed = Instant::now();
                 self.scrub().await;
@@ -181,7 +186,13 @@ impl Maintenance {
             };
             self.consensus.checkpoint().await?;
         }
-        self.purge(checkpoint.index, retention, log_is_short).await
+        self.purge(checkpoint.index, retention, log_is_short).await?;
+        if self.gate.is_disk_low() {
+            // Writes wait for the purged files, which can be reused once the purge is synced.
+            self.consensus.next_tick(FAST_CHECK_INTERVAL).await;
+            self.prepare_files(files).await?;
+        }
+        Ok(())
     }
 
     fn checkpoint_request(&self) -> CheckpointRequest {
@@ -214,7 +225,10 @@ impl Maintenance {
             .saturating_sub(last.bytes)
             .max(unsaved_bytes);
         let holds_headroom = self.gate.is_disk_low() && demand.unsaved_tombstone_bytes > 0;
-        let age_max = if has_failed || log_is_short || holds_headroom {
+        // A checkpoint that cannot fit would only make the member unready sooner.
+        let frees_log =
+            log_is_short && (self.sizes.free_bytes.get() > unsaved_bytes || self.wal.spares_ready() == 0);
+        let age_max = if has_failed || frees_log || holds_headroom {
             URGENT_CHECKPOINT_AGE
         } else {
             CHECKPOINT_AGE
@@ -402,7 +416,9 @@ impl Maintenance {
         let data_need = self.space_requirement(volumes, files);
         self.share_requirement(data_need, volumes, files);
         let (volume, space, need) = data_need.tightest(volumes);
-        let level = need.level(space, self.gate.is_disk_low());
+        let level = need
+            .level(space, self.gate.is_disk_low())
+            .min(need.worst_level(volumes.wal));
         let margin = reserve.margin(DiskReading {
             level,
             free_bytes: space.free_bytes.saturating_sub(need.deletion_bytes),
@@ -419,6 +435,7 @@ impl Maintenance {
                     tracing::info!(free_mib, "disk space is available again; accepting puts")
                 }
                 DiskSpace::Low => {
+                    files.gate_closed.notify_one();
                     tracing::error!(
                         free_mib,
                         volume,
@@ -457,6 +474,8 @@ struct DiskState {
     headroom_bytes: AtomicU64,
     /// The log has little or no space to grow.
     log_is_short: AtomicBool,
+    /// Starts the checkpoint and the purge that may reopen the gate.
+    gate_closed: Notify,
     /// The last attempt to prepare spare files failed.
     spares_fail: AtomicBool,
 

@@ -97,6 +97,11 @@ impl SpaceRequirement {
         }
     }
 
+    /// Returns the worst level that a volume can cause. Only that of the WAL can lack the space for its next file.
+    pub(super) fn worst_level(self, wal: Space) -> DiskSpace {
+        self.level(wal, true).max(DiskSpace::Low)
+    }
+
     pub(super) fn level(&self, space: Space, is_low: bool) -> DiskSpace {
         if self.spares_ready == 0 && (self.spares_fail || space.free_bytes < self.spare_bytes) {
             return DiskSpace::Exhausted;

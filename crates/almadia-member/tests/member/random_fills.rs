@@ -1,4 +1,4 @@
-//! Fills volumes with random data, and tests that deleting and compacting makes the members writable again.
+//! Tests that deleting and compacting free volumes that were filled with random data.
 //!
 //! `ALMADIA_FILL_SEEDS=0..200` selects other seeds than the default ones.
 

@@ -167,7 +167,7 @@ fn keys_in_ranges(view: &View, txn: &Txn) -> u64 {
 }
 
 impl DiskStore {
-    /// Advances the scan that refines [`DiskDemand::deletion_bytes`]. Returns false if none is due.
+    /// Advances the scan that refines [`DiskDemand::deletion_bytes`]. Returns true if more work remains.
     pub(super) fn measure_tombstones(&mut self, view: &View) -> bool {
         let Some(mut scan) = self.tombstone_scan.take().or_else(|| self.begin_scan(view)) else {
             return false;
@@ -189,7 +189,7 @@ impl DiskStore {
             baseline.covered_bytes = scan.began.totals.created_bytes;
             baseline.compressed_bytes = scan.compressed_bytes;
         }
-        true
+        self.tombstone_scan.is_some()
     }
 
     fn begin_scan(&self, view: &View) -> Option<TombstoneScan> {

@@ -282,9 +282,6 @@ impl DiskStore {
             self.step_walk(view);
             return Ok(true);
         }
-        if self.measure_tombstones(view) {
-            return Ok(true);
-        }
         let free_bytes = self.make_room()?;
         let (options, writable_bytes) = (
             self.sized_options(),
@@ -330,7 +327,7 @@ impl DiskStore {
                 live: BTreeMap::new(),
             });
         }
-        Ok(is_due || self.keep_key_files(view))
+        Ok(is_due || self.keep_key_files(view) || self.measure_tombstones(view))
     }
 
     /// Removes replaced segments if puts or the next rewrite may need their space. Returns the free space in bytes.
