@@ -155,6 +155,9 @@ pub struct Status {
     pub members: Vec<ClusterMember>,
 }
 
+/// Maximum time for which an entry is held back for a pending deletion, below etcdctl's timeout. It is then proposed anyway.
+const DELETION_WAIT_MAX: Duration = Duration::from_secs(4);
+
 fn is_nested(txn: &Txn) -> bool {
     let mut operations = txn.success.iter().chain(&txn.failure);
     operations.any(|operation| matches!(operation.kind, Some(OperationKind::Txn(_))))
@@ -191,6 +194,9 @@ impl Member {
             && Entry::decode_bytes(bytes.clone()).is_err()
         {
             return Err(ProposeError::Malformed.into());
+        }
+        if self.view().overlaps_pending_deletion(&entry) {
+            Box::pin(self.wait_for_deletion(&entry)).await;
         }
         let admission = proposals.admission();
         let explain = |failure| admission.explain(failure, bytes.clone(), &self.view());
@@ -233,6 +239,14 @@ impl Member {
 
     pub(crate) fn consensus(&self) -> &Consensus {
         &self.inner.consensus
+    }
+
+    /// Holds back an entry that overlaps a pending deletion, because in the log all other writes would wait with it.
+    async fn wait_for_deletion(&self, entry: &Entry) {
+        let started_at = tokio::time::Instant::now();
+        while started_at.elapsed() < DELETION_WAIT_MAX && self.view().overlaps_pending_deletion(entry) {
+            tokio::time::sleep(DELETION_WAIT_MAX / 200).await;
+        }
     }
 
     async fn compaction_done(&self) {

@@ -147,6 +147,7 @@ impl Member {
         writer.gauge("almadia_leases", "Number of leases.", view.leases().len());
         writer.gauge("almadia_watcher_lag_revisions", "Number of revisions by which the slowest watcher lags behind the store.", inner.storage.watches().lag());
         writer.gauge("almadia_compaction_pending", "Whether a compaction is in progress (1 or 0).", view.compaction_pending());
+        writer.gauge("almadia_deletion_pending", "Whether the work for each key of a large deletion is in progress (1 or 0). Size metrics lag behind until it ends.", view.deletion_pending());
         for (reason, is_closed) in [
             ("disk", inner.storage.gate().is_disk_low()),
             ("memory", inner.storage.gate().is_reached(ResourceLimit::Memory)),

@@ -2,7 +2,7 @@
 
 use crate::leases::keep_trying;
 use almadia_command::{
-    DeleteRange, Kind, LeaseGrant, LeaseId, MemberId, Operation, OperationKind, Range, Txn,
+    DeleteRange, Kind, LeaseGrant, LeaseId, MemberId, Operation, OperationKind, Put, Range, Txn,
 };
 use almadia_consensus::ApplyThread;
 use almadia_member::{HealthProblem, Member};
@@ -116,4 +116,28 @@ async fn stalled_apply_triggers_leadership_transfer() {
     time.set(Duration::ZERO);
     sleep(SECOND).await;
     assert_eq!((leader.health().problem, get(&leader, "k1").await), (None, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn puts_pass_a_deletion_that_overlaps_a_pending_one() {
+    let (_world, leader, _, _) = start().await;
+    let puts = (0..5000).map(|key| Operation {
+        kind: Some(OperationKind::Put(Put {
+            key: format!("k{key}").into(),
+            ..Put::default()
+        })),
+    });
+    let fill = Txn {
+        success: puts.collect(),
+        ..Txn::default()
+    };
+    leader.propose(Kind::Txn(fill).into()).await.unwrap();
+    delete_all(&leader).await;
+    leader.propose(put("k1", "again")).await.unwrap();
+    let other = async {
+        leader.propose(put("other", "v")).await.unwrap();
+        assert!(leader.view().deletion_pending());
+    };
+    tokio::join!(biased; delete_all(&leader), other);
+    assert_eq!(leader.view().sizes().keys, 1);
 }

@@ -4,6 +4,7 @@
 //! tombstone to its leaf, detaches the key from its lease, and updates the sizes. No outcome depends on how far that has
 //! got: a command first expands the keys that it changes.
 
+mod overlap;
 #[cfg(test)]
 mod tests;
 
