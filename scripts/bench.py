@@ -32,6 +32,7 @@ import scale
 import size
 import small_device
 import versus
+from deletion import deletion
 from disk_usage import disk_usage
 from kube_deleted import kube_deleted
 from large_archive import large_archive
@@ -54,7 +55,7 @@ SUITES: dict[str, Callable[[], None]] = {
     "latency": table(
         "Measures the latency of puts. ALMADIA_ETCDCTL_BIN names the etcdctl that takes snapshots.\n"
         "With PLOT_DIR, gnuplot draws latency against rate into that directory.",
-        latency.three_members, latency.one_member, latency.closed_loop, latency.background, tenants,
+        latency.three_members, latency.one_member, latency.closed_loop, latency.background, deletion, tenants,
     ),
     "fairness": table(
         "Measures fairness under overload, quotas and `almadia du`. kubernetes/flood.py floods a real API server.",

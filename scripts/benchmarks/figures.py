@@ -14,6 +14,7 @@ from collections.abc import Iterator
 
 import latency
 import small_device
+from deletion import deletion
 from harness import Options, Row, TableRow, machine, run
 from manual import ROOT, rewritten_pages
 from recovery import failover, footprint
@@ -44,6 +45,7 @@ BENCHMARKS = {
     "three-members": latency.three_members,
     "one-member": latency.one_member,
     "background": latency.background,
+    "deletion": deletion,
     "tenants": tenants,
     "failover": failover,
     "footprint": footprint,

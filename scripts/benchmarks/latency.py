@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from gateway import encode
 from harness import ETCD_FLAGS, Options, Row, TableRow, note, running
 from load import Load, expect_no_failures
 from manual import compared
@@ -21,7 +20,6 @@ from processes import MemberUsage, environment
 
 from lib.cluster import Cluster
 from lib.member import ALMADIA
-from lib.outcome import fail
 
 OURS, UNDELAYED, BASELINE = "Almadia", "without the batch delay", "baseline"
 RATES = [100, 1000, 3000, 6000, 10_000]
@@ -109,12 +107,12 @@ def closed_loop(options: Options) -> Iterator[Row]:
 
 
 def background(options: Options) -> Iterator[Row]:
-    """2,000 puts/s on three members during a snapshot, a backup and the deletion of 600,000 keys."""
+    """2,000 puts/s on three members during a snapshot and a backup of 600,000 keys."""
     keys, seconds = options.size(600_000, 2000), options.size(12, 1)
     for name, (binary, flags) in systems(options).items():
         with running(3, binary, flags) as cluster, ThreadPoolExecutor() as pool:
             preload(cluster, HOT_KEYS + keys, 400)
-            for title, job in jobs(cluster, keys, is_etcd=name == "etcd").items():
+            for title, job in jobs(cluster, is_etcd=name == "etcd").items():
                 os.sync()
                 usage, took = MemberUsage(cluster), pool.submit(timed, job)
                 load = {"rate": options.size(2000, 100), "clients": 1024, "duration": seconds}
@@ -128,18 +126,13 @@ def background(options: Options) -> Iterator[Row]:
                 yield Row(f"{name}: puts beside {title}", "", result, usage.cpu(), usage.memory(), published=published)
 
 
-def jobs(cluster: Cluster, keys: int, is_etcd: bool) -> dict[str, Callable[[], object]]:
+def jobs(cluster: Cluster, is_etcd: bool) -> dict[str, Callable[[], object]]:
     leader = cluster.leader()
     save = [f"--endpoints={leader.url}", "snapshot", "save"]
 
     def save_with(program: str, parent: str | Path) -> None:
         with tempfile.TemporaryDirectory(dir=parent) as directory:
             subprocess.run([program, *save, f"{directory}/file"], env=environment(), capture_output=True, check=True)
-
-    def delete() -> None:
-        first, end = (encode(f"almadia-bench/{number:010}") for number in (HOT_KEYS, HOT_KEYS + keys))
-        if (deleted := int(leader.call("kv/deleterange", key=first, range_end=end, timeout=60)["deleted"])) != keys:
-            fail(f"{deleted} of {keys} keys were deleted")
 
     found: dict[str, Callable[[], object]] = {NO_JOB: lambda: None}
     if etcdctl := os.environ.get("ALMADIA_ETCDCTL_BIN"):
@@ -148,10 +141,8 @@ def jobs(cluster: Cluster, keys: int, is_etcd: bool) -> dict[str, Callable[[], o
         found["etcdctl snapshot save to the members' disk"] = lambda: save_with(etcdctl, cluster.root)
     else:
         note("SKIPPED: etcdctl snapshot save, because ALMADIA_ETCDCTL_BIN is not set")
-    # etcd's deletion outlasts its request timeout.
     if not is_etcd:
         found["almadia snapshot save"] = lambda: save_with(ALMADIA, cluster.root)
-        found[f"the deletion of {keys:,} keys"] = delete
     return found
 
 
