@@ -9,7 +9,6 @@ mod tests;
 use crate::auth;
 use crate::bounds::KeyBounds;
 use crate::deletion::{ITEMIZED_BYTES_MAX, ITEMIZED_KEYS_MAX};
-use crate::usage::Usage;
 use crate::view::View;
 use almadia_command::{Command, DeleteRange, Kind, LeaseId, Operation, OperationKind, Put, Range, Txn};
 use prost::Message;
@@ -136,7 +135,8 @@ fn of_delete(view: &View, delete: &DeleteRange) -> Growth {
     if delete.range_end.is_empty() {
         return Growth::of_records(1, delete.key.len() as u64);
     }
-    let span = view.index.span(KeyBounds::new(&delete.key, &delete.range_end));
+    let bounds = KeyBounds::new(&delete.key, &delete.range_end);
+    let span = view.index.span(bounds);
     let key_bytes = if span.inside.live == 0 {
         Some(0)
     } else if span.inside.entries <= MEASURED_KEYS_MAX {
@@ -148,8 +148,7 @@ fn of_delete(view: &View, delete: &DeleteRange) -> Growth {
     } else {
         None
     };
-    let key_bytes =
-        key_bytes.unwrap_or_else(|| enclosing_usage(view, &delete.key, &delete.range_end).live_bytes);
+    let key_bytes = key_bytes.unwrap_or_else(|| view.index.usage_within(bounds).live_bytes);
     Growth::of_tombstones(span.inside.live, key_bytes)
 }
 
@@ -218,22 +217,10 @@ fn range_bytes(view: &View, key: &[u8], range_end: &[u8], limit: u64) -> u64 {
     if range_end.is_empty() {
         return view.live_bytes_of(key).unwrap_or(0);
     }
-    let count = view.index.span(KeyBounds::new(key, range_end)).inside.live;
-    let usage = enclosing_usage(view, key, range_end);
+    let bounds = KeyBounds::new(key, range_end);
+    let (count, usage) = (
+        view.index.span(bounds).inside.live,
+        view.index.usage_within(bounds),
+    );
     usage.live_bytes.div_ceil(usage.keys.max(1)) * count.min(limit)
-}
-
-/// Returns the usage of a prefix that contains the whole range.
-fn enclosing_usage(view: &View, key: &[u8], range_end: &[u8]) -> Usage {
-    let shared = key
-        .iter()
-        .zip(range_end)
-        .take_while(|(start, end)| start == end)
-        .count();
-    let len = match (key.get(shared), &range_end[shared..]) {
-        _ if range_end == [0] => 0,
-        (Some(start), [end]) if start.checked_add(1) == Some(*end) => shared + 1,
-        _ => shared,
-    };
-    view.index.usage(&key[..len])
 }

@@ -209,6 +209,7 @@ fn check_range(index: &Index, model: &Model, bounds: KeyBounds<'_>) {
     let live = inside.iter().filter(|record| !record.is_tombstone()).count() as u64;
     let (span, entries) = (index.span(bounds), inside.len() as u64);
     assert_eq!(span.inside, KeyCounts { entries, live });
+    assert_eq!(index.usage_within(bounds).keys, live);
     let forward: Vec<Record> = index.forward(span).map(newest).collect();
     assert_eq!(forward, inside);
     let mut backward: Vec<Record> = index.backward(span).map(newest).collect();

@@ -5,6 +5,7 @@ use super::node::{Node, Prefetch};
 use super::rows::shared;
 use super::version::Version;
 use super::{Index, RangeTombstone};
+use crate::bounds::{KeyBounds, UpperBound};
 use crate::record::Record;
 use crate::usage::Usage;
 use std::ops::Range;
@@ -111,6 +112,16 @@ impl Index {
             return between.live_bytes + self.live_bytes_of(tombstone, last..ranks.end);
         }
         self.live_bytes_of(tombstone, ranks.start..middle) + self.live_bytes_of(tombstone, middle..ranks.end)
+    }
+
+    /// Returns the usage of the keys within `bounds`, in two root-to-leaf traversals.
+    pub(crate) fn usage_within(&self, KeyBounds { start, end }: KeyBounds<'_>) -> Usage {
+        let to_end = match end {
+            UpperBound::Only => self.usage_before(&[start, &[0]].concat()),
+            UpperBound::Before(end) => self.usage_before(end.max(start)),
+            UpperBound::Open => self.root.usage(),
+        };
+        to_end - self.usage_before(start)
     }
 
     fn usage_before(&self, key: &[u8]) -> Usage {

@@ -221,7 +221,7 @@ impl WatcherRegistry {
         view.revision
     }
 
-    /// Matches a range tombstone without visiting the keys that nobody watches. A group with too many events reads them
+    /// Matches a range tombstone without visiting the keys that have no watcher. A group with too many events reads them
     /// from the history instead.
     fn gather_deletion(&mut self, view: &View, tombstone: &RangeTombstone, touched: &mut Vec<usize>) {
         let mut matches = Vec::new();
