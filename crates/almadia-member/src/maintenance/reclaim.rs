@@ -52,9 +52,10 @@ impl Maintenance {
         loop {
             self.consensus.view().fit_cache();
             if self.consensus.view().has_leftovers() {
-                let urgency = match self.consensus.view().is_over_budget() {
-                    true => Urgency::Normal,
-                    false => Urgency::Low,
+                let urgency = match self.consensus.view() {
+                    // Requests may be waiting for a pending deletion.
+                    view if view.deletion_pending() || view.is_over_budget() => Urgency::Normal,
+                    _ => Urgency::Low,
                 };
                 let slice = self.consensus.compact_slice(SLICE_REVISIONS);
                 self.keeper
