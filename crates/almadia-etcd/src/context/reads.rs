@@ -16,10 +16,6 @@ use tonic::Status;
 /// A transaction that exceeds the response budget may still read the whole keyspace this many times.
 const ALL_KEYS_TIMES_MAX: u64 = 4;
 
-/// The memory budget divided by this value limits the keys deleted per request. Until the next checkpoint a deleted key
-/// uses about 200 bytes, far more than an evicted one, so larger deletes could exhaust memory on every apply or replay.
-const BUDGET_BYTES_PER_DELETED_KEY: u64 = 320;
-
 /// Maximum number of keys that a read may visit without fair queuing, and the queuing cost per key in bytes.
 const UNPACED_KEYS_MAX: u64 = 64;
 const PACED_KEY_BYTES: u64 = 128;
@@ -34,8 +30,6 @@ pub(crate) struct ReadEstimate {
     keys: u64,
     /// Number of keys in compared ranges, which cost time but no memory.
     compared: u64,
-    /// Number of keys in deleted ranges, if values are evicted.
-    deleted: u64,
     /// The ranges that may load evicted records.
     loading: Vec<Range>,
 }
@@ -234,17 +228,8 @@ impl ReadEstimate {
         caller: &Caller,
     ) -> Result<Option<ResponsePermit>, Status> {
         // An unauthenticated request will be rejected, and must not keep others waiting.
-        if self.keys.max(self.deleted) <= SMALL_KEYS_MAX && self.loading.is_empty()
-            || shared.is_unauthenticated(caller)
-        {
+        if self.keys <= SMALL_KEYS_MAX && self.loading.is_empty() || shared.is_unauthenticated(caller) {
             return Ok(None);
-        }
-        let deleted_max =
-            (shared.budget.plan().budget_bytes() / BUDGET_BYTES_PER_DELETED_KEY).max(SMALL_KEYS_MAX);
-        if self.deleted > deleted_max {
-            return Err(Status::resource_exhausted(format!(
-                "almadia: the request deletes more than {deleted_max} keys; delete smaller ranges, or raise --memory-budget-bytes"
-            )));
         }
         Ok(self.permit(shared, caller).await?.1)
     }
@@ -264,17 +249,8 @@ impl ReadEstimate {
 
     /// Adds the cost of a delete, which returns keys only if `prev_kv` is set.
     fn add_removal(&mut self, view: &View, removal: &DeleteRange) {
-        let range = || range_of(&removal.key, &removal.range_end);
         if removal.prev_kv {
-            self.add(view, &range());
-        }
-        if view.may_load(0) && !removal.range_end.is_empty() {
-            self.deleted += view
-                .range(&Range {
-                    count_only: true,
-                    ..range()
-                })
-                .map_or(0, |answer| answer.count.unsigned_abs());
+            self.add(view, &range_of(&removal.key, &removal.range_end));
         }
     }
 

@@ -78,12 +78,9 @@ async fn member_serves_data_larger_than_budget_and_reports_limits() {
         range_end: "\0".into(),
         prev_kv: false,
     };
-    let refusal = kv.delete_range(everything).await.unwrap_err();
-    assert!(
-        refusal
-            .message()
-            .contains("more than 6553 keys; delete smaller ranges"),
-        "{refusal}"
+    assert_eq!(
+        kv.delete_range(everything).await.unwrap().into_inner().deleted,
+        7300
     );
 }
 
