@@ -31,9 +31,9 @@ pub enum AutoCompaction {
     /// Never compacts.
     #[default]
     Off,
-    /// Compacts revisions older than this duration, and newer ones if they are about to fill the memory budget.
+    /// Compacts revisions older than this duration, and newer ones once they fill the memory budget.
     Age(Duration),
-    /// Retains this number of revisions, or fewer if they are about to fill the memory budget.
+    /// Retains this number of revisions, or fewer once they fill the memory budget.
     Revisions(i64),
     /// Compacts the older half of the history when it is about to fill the volume or the memory budget, or keeps a
     /// snapshot from fitting on a follower.

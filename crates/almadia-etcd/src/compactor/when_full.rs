@@ -23,11 +23,13 @@ pub(super) struct StorageUsage {
     old_versions: u64,
     index_bytes: u64,
     budget_bytes: u64,
+    rejects_puts: bool,
 }
 
 impl StorageUsage {
     pub(super) fn of(backend: &impl Backend) -> Self {
-        let (view, disk_bytes) = (backend.view(), backend.status().disk_bytes);
+        let (view, status) = (backend.view(), backend.status());
+        let disk_bytes = status.disk_bytes;
         let (sizes, (free_bytes, volume_bytes)) = (view.sizes(), backend.disk_space());
         // Segments are compressed.
         let live_share =
@@ -42,6 +44,7 @@ impl StorageUsage {
             free_bytes,
             volume_bytes,
             snapshot_bytes_max: backend.snapshot_bytes_max(),
+            rejects_puts: status.no_space,
             keys: sizes.keys,
             old_versions: sizes.revisions - sizes.keys,
             index_bytes: view.memory().index_bytes,
@@ -78,7 +81,7 @@ pub(super) struct LowSpaceSchedule {
     /// The compacted revision whose space had been reclaimed at the last check. Disk sizes lag by up to one check, so
     /// only the next check can rely on them.
     reclaimed: Option<Revision>,
-    /// Whether a retention is configured. Only a lack of memory overrides it.
+    /// Whether a retention is configured. Only a lack of memory overrides it, and only once puts are rejected.
     has_retention: bool,
 }
 
@@ -97,7 +100,7 @@ impl LowSpaceSchedule {
         if usage.is_compacting || usage.compacted == usage.revision {
             return None;
         }
-        let cause = match usage.fills_memory() {
+        let cause = match usage.fills_memory() && (usage.rejects_puts || !self.has_retention) {
             true => "key history is about to exceed the memory budget",
             false => usage
                 .disk_cause()
@@ -178,7 +181,9 @@ mod tests {
     fn only_lack_of_memory_overrides_retention() {
         let (mut schedule, mut usage) = (LowSpaceSchedule::new(true), disk(0, 70, 10));
         assert_eq!([(); 3].map(|()| schedule.due(&usage)), [None; 3]);
-        (usage.index_bytes, usage.budget_bytes, usage.old_versions) = (76, 100, 1);
+        (usage.index_bytes, usage.budget_bytes, usage.old_versions) = (80, 100, 1);
+        assert_eq!(schedule.due(&usage), None);
+        usage.rejects_puts = true;
         assert_eq!(schedule.due(&usage), Some(Revision(50)));
     }
 
