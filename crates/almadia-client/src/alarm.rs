@@ -74,10 +74,11 @@ pub async fn raised(cluster: &Cluster) -> Result<Vec<AlarmMember>, CommandError>
     Ok(answer.alarms)
 }
 
-/// Like [`raised`], but omits the alarms that only report the disk of another member. etcd ignores `member_id`.
-pub(crate) async fn affecting(cluster: &Cluster, member_id: u64) -> Result<Vec<AlarmMember>, CommandError> {
+/// Like [`raised`], but omits the alarms that only report the disk of another member. Any member ID
+/// requests that; etcd ignores it.
+pub(crate) async fn of_responder(cluster: &Cluster) -> Result<Vec<AlarmMember>, CommandError> {
     let member = AlarmMember {
-        member_id,
+        member_id: u64::MAX,
         ..AlarmMember::default()
     };
     Ok(act(cluster, AlarmAction::Get, &member).await?.alarms)

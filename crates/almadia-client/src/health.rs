@@ -87,21 +87,19 @@ async fn alarms(
     asked: &mut [EndpointResponse<RangeResponse>],
     cluster: &Cluster,
 ) -> Result<Vec<AlarmMember>, CommandError> {
+    let is_probe = asked.len() == 1;
     let mut serving: Vec<_> = asked.iter_mut().filter(|asked| asked.answer.is_ok()).collect();
     if serving.is_empty() {
         return Ok(Vec::new());
     }
     let addresses = serving.iter().map(|asked| asked.address.clone()).collect();
     // The probe of one member must not fail because of a peer's disk.
-    let probed = serving[0]
-        .answer
-        .as_ref()
-        .ok()
-        .and_then(|answer| answer.header.as_ref());
-    let member_id = probed
-        .filter(|_| serving.len() == 1)
-        .map_or(0, |header| header.member_id);
-    match alarm::affecting(&cluster.at(addresses), member_id).await {
+    let cluster = cluster.at(addresses);
+    let alarms = match is_probe {
+        true => alarm::of_responder(&cluster).await,
+        false => alarm::raised(&cluster).await,
+    };
+    match alarms {
         Err(_) if is_called_etcdctl() => {
             for asked in &mut serving {
                 asked.answer = Err("Unable to fetch the alarm list".to_owned());

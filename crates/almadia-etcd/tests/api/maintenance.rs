@@ -122,6 +122,18 @@ async fn disarm_returns_member_local_alarm() {
     assert_eq!(server.alarms(corrupt).await, []);
 }
 
+#[tokio::test]
+async fn peer_that_cannot_write_is_listed_except_for_probes() {
+    let mut server = TestServer::new().await;
+    server
+        .backend
+        .peer_unable_to_write
+        .store(9, std::sync::atomic::Ordering::Relaxed);
+    let get = |member| alarm(AlarmAction::Get, member, pb::AlarmType::None);
+    assert_eq!(server.alarms(get(0)).await, [(9, 1)]);
+    assert_eq!(server.alarms(get(almadia_test_server::MEMBER.get())).await, []);
+}
+
 /// An unknown alarm type crashes etcd 3.5, and again at every start.
 #[tokio::test]
 async fn unknown_alarm_type_is_ignored() {

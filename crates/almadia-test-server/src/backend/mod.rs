@@ -58,6 +58,8 @@ pub struct FakeBackend {
     pub barriers: AtomicU64,
     /// Number of commands proposed.
     pub proposals: AtomicU64,
+    /// The ID of a peer that cannot write checkpoints or its WAL, or 0.
+    pub peer_unable_to_write: AtomicU64,
     /// Counters for the console's cluster state requests.
     pub monitors: Arc<overview::MonitorCounts>,
 }
@@ -84,6 +86,7 @@ impl FakeBackend {
             leases: lease::FakeLeaseState::default(),
             time_ms: AtomicU64::new(0),
             cluster: cluster::FakeMembership::new(),
+            peer_unable_to_write: AtomicU64::new(0),
             barriers: AtomicU64::new(0),
             proposals: AtomicU64::new(0),
             monitors: Arc::default(),
@@ -209,6 +212,11 @@ impl Backend for FakeBackend {
 
     fn health(&self) -> Health {
         self.faults().health
+    }
+
+    async fn members_unable_to_write(&self) -> Vec<MemberId> {
+        let peer = self.peer_unable_to_write.load(Ordering::Relaxed);
+        Vec::from_iter((peer != 0).then_some(MemberId(peer)))
     }
 
     fn identity(&self) -> Identity {

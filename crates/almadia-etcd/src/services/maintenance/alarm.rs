@@ -83,7 +83,7 @@ async fn list<B: Backend>(
     let every = request.alarm == pb::AlarmType::None as i32;
     let mut active = active_alarms(&shared.backend.status(view.permit()), &view);
     drop(view);
-    // A probe names the member that it checks, so that the disk of one peer does not fail the probes of all.
+    // A probe sets a member ID, so that the disk of one peer does not fail the probes of all.
     let unable_to_write = match request.member_id {
         0 => shared.backend.members_unable_to_write().await,
         _ => Vec::new(),
