@@ -18,6 +18,9 @@ use tokio::time::Instant;
 /// Time for which a disk still counts as stalled after recovering, so that readiness does not flap.
 const STALL_HOLD: Duration = Duration::from_secs(3);
 
+/// Time for which a full data volume is no problem unless an entry waits, because reclaiming space may still succeed.
+const FULL_GRACE: Duration = Duration::from_secs(3);
+
 /// Retry interval for a leadership transfer.
 const TRANSFER_RETRY: Duration = Duration::from_millis(500);
 
@@ -27,6 +30,7 @@ pub struct HealthMonitor {
     keeper: StorageHandle,
     metrics: Arc<RaftMetrics>,
     stalled_until: Option<Instant>,
+    full_since: Option<Instant>,
     /// The term that `placement` has observed.
     term: Term,
     placement: LeaderPlacement,
@@ -44,6 +48,7 @@ impl HealthMonitor {
             keeper: consensus.keeper,
             handle: consensus.handle,
             stalled_until: None,
+            full_since: None,
             term: Term(0),
             placement: LeaderPlacement::default(),
             transferred_at: None,
@@ -76,7 +81,11 @@ impl HealthMonitor {
         let has_stopped_applying =
             health::is_stalled(liveness.applies.overdue(), quorum) && !Mutant::ApplyStallIgnored.is_planted();
         let checkpoints = self.checkpoint_health(resources);
-        let checkpoint_problem = checkpoints.problem(quorum);
+        let is_full = checkpoints.failure == Some(HealthProblem::DataVolumeFull);
+        self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
+        let is_in_grace =
+            checkpoints.apply_wait.is_zero() && self.full_since.is_some_and(|since| now < since + FULL_GRACE);
+        let checkpoint_problem = checkpoints.problem(quorum).filter(|_| !is_in_grace);
         let view = self.handle.view();
         let is_half_full = view.backlog_bytes() > view.backlog_bytes_max() / 2;
         let updated = Health {

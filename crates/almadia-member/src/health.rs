@@ -24,7 +24,7 @@ use version_log::VersionLog;
 
 /// A data volume with less free space than this for [`FULL_AFTER`] is full, even if no checkpoint was due.
 const FULL_FREE_BYTES: u64 = 4096;
-const FULL_AFTER: Duration = Duration::from_secs(5);
+const FULL_AFTER: Duration = Duration::from_secs(2);
 
 /// Maximum time to wait for the leader's list of members that cannot write. Earlier releases never send it.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -74,7 +74,8 @@ impl Member {
         *full_since = is_full.then(|| full_since.unwrap_or_else(Instant::now));
         resources.data_volume_full = full_since.is_some_and(|since| since.elapsed() >= FULL_AFTER);
         resources.low_on_space = gate.is_disk_low();
-        resources.out_of_space = gate.rejects_all_writes() || self.log_waits_for_room();
+        let is_wal_tightest = sizes.wal_free_bytes.get() <= sizes.free_bytes.get();
+        resources.out_of_space = gate.rejects_all_writes() && is_wal_tightest || self.log_waits_for_room();
         resources.low_on_memory = gate.is_reached(ResourceLimit::Memory);
         resources.declines_leadership = self.is_stopping() || self.is_surplus() || self.is_fenced();
         resources

@@ -29,7 +29,10 @@ impl CheckpointMonitor {
         let mut state = self.state();
         // A checkpoint right after another one has little to write, and says nothing about the disk.
         (state.failure_count, state.last_duration) = (0, duration.max(state.last_duration / 2));
-        state.failed.take().is_some()
+        let had_failed = state.failed.take().is_some();
+        // The wait during a failure must not count as a stall afterwards.
+        state.apply_waits_since.take_if(|_| had_failed);
+        had_failed
     }
 
     /// Records a failure. Returns true if the previous checkpoint had succeeded.

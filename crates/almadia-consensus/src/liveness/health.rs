@@ -251,6 +251,37 @@ mod tests {
     }
 
     #[test]
+    fn slow_or_full_data_volume_is_judged_against_the_majority() {
+        use HealthProblem::{CheckpointFailed, CheckpointStalled, DataVolumeFull};
+        for (failure, wait_s, alone, shared) in [
+            (None, 4, None, None),
+            (None, 5, Some(CheckpointStalled), None),
+            (None, 20, Some(CheckpointStalled), Some(CheckpointStalled)),
+            (Some(DataVolumeFull), 0, Some(DataVolumeFull), None),
+            (
+                Some(DataVolumeFull),
+                2,
+                Some(DataVolumeFull),
+                Some(DataVolumeFull),
+            ),
+            (
+                Some(CheckpointFailed),
+                0,
+                Some(CheckpointFailed),
+                Some(CheckpointFailed),
+            ),
+        ] {
+            let health = CheckpointHealth {
+                failure,
+                apply_wait: Duration::from_secs(wait_s),
+                busy_for: Duration::ZERO,
+            };
+            let problems = [true, false].map(|has_capacity| health.problem(quorum(0, has_capacity)));
+            assert_eq!(problems, [alone, shared], "{health:?}");
+        }
+    }
+
+    #[test]
     fn disk_stall_is_relative_to_majority_up_to_hard_limit() {
         for (age_ms, quorum, expected) in [
             (1400, quorum(0, true), false),

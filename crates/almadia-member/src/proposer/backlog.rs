@@ -225,6 +225,21 @@ mod tests {
     }
 
     #[test]
+    fn small_command_is_charged_for_what_it_produces() {
+        let mut backlog = Backlog::default();
+        for _ in 0..3 {
+            backlog.push(QueuedCommand {
+                produced_bytes: 100 << 20,
+                ..queued(1, 100)
+            });
+        }
+        backlog.push(queued(2, 100));
+        let (mut capacity, mut batch) = (SendWindow::default().capacity(0, 0, false), Vec::new());
+        backlog.take(&mut capacity, &mut batch, |_| false);
+        assert_eq!(connections(&batch), [2, 1]);
+    }
+
+    #[test]
     fn single_batch_bypasses_the_fair_queue() {
         let mut backlog = Backlog::default();
         for connection in 0..BATCH_MAX as u64 {

@@ -237,6 +237,9 @@ async fn full_follower_disk_does_not_affect_other_members() {
             .unwrap();
     }
     assert!(full.log_waits_for_room() && full.view().get(b"before").is_some());
+    for id in world.ids() {
+        assert_eq!(world.member(id).members_unable_to_write().await, [follower]);
+    }
 
     // After a power loss now, its disk still has everything that it ever acknowledged: it starts and catches up.
     let after = disk.after_power_loss(almadia_disk::PowerLossMode::DropUnsynced);

@@ -382,3 +382,20 @@ fn read_permissions_match_model() {
     }
     println!("{cases} reads");
 }
+
+/// Otherwise the rejection of an oversized request would reveal the size of values that its user may not access.
+#[test]
+fn forbidden_command_has_no_growth() {
+    let put = |value: Vec<u8>| {
+        Kind::Put(Put {
+            key: "x".into(),
+            ignore_value: value.is_empty(),
+            value: value.into(),
+            ..Put::default()
+        })
+    };
+    for (mut state, copied_bytes) in [(View::empty(), 100_001), (with_ann(), 0)] {
+        force(&mut state, put(vec![7; 100_000])).unwrap();
+        assert_eq!(state.growth(&put(Vec::new()).into()).copied_bytes, copied_bytes);
+    }
+}
