@@ -1,4 +1,4 @@
-//! Writes and reports the checkpoint backlog: the changes that only a checkpoint can free from memory.
+//! Writes and reports the backlog of changes that only a checkpoint can free.
 
 use super::Consensus;
 use crate::voters;

@@ -1,4 +1,4 @@
-//! Tests that memory stays bounded while checkpoints are slow, fail or hang, and that members recover.
+//! Tests memory bounds and recovery while checkpoints are slow, fail or hang.
 
 use almadia_command::{Command, Compact, DeleteRange, Kind, MemberId, Operation, OperationKind, Put, Txn};
 use almadia_disk::{Disk, Failure, Fault, MemDisk};
