@@ -231,6 +231,14 @@ bugs! {
         AppliedProposalsKept = "applied-proposals-kept",
         /// Without a heartbeat, a member proposes without a timestamp instead of waiting for the leader's time.
         TimeNotAwaited = "time-not-awaited",
+        /// Entries are applied without waiting for a checkpoint to free memory.
+        BacklogUnbounded = "backlog-unbounded",
+        /// The same, but only until the member knows of a leader, which includes the replay.
+        ReplayUnbounded = "replay-unbounded",
+        /// A member refuses to start with an index above its budget, although it accepted that index while running.
+        StartRefusesIndex = "start-refuses-index",
+        /// No disk space is kept for tombstones, and a full volume is freed only after they are written.
+        TombstonesDoNotFit = "tombstones-do-not-fit",
     }
 }
 

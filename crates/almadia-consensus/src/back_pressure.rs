@@ -7,6 +7,7 @@ use crate::liveness::Liveness;
 use crate::raft::to_position;
 use crate::state_machine::{CheckpointWriter, Raft};
 use almadia_command::LogIndex;
+use almadia_command::planted::Mutant;
 use almadia_store::{Growth, Store, View};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +34,11 @@ pub(crate) async fn wait_for_memory(
     writer: &CheckpointWriter,
     liveness: &Liveness,
 ) -> bool {
+    if Mutant::BacklogUnbounded.is_planted()
+        || Mutant::ReplayUnbounded.is_planted() && liveness.quorum().is_none()
+    {
+        return true;
+    }
     let (started_at, views) = (Instant::now(), store.views());
     let mut checkpoint: Option<JoinHandle<()>> = None;
     let fits = loop {

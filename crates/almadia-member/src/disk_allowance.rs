@@ -3,6 +3,7 @@
 //! The write gate closes only after a check. A fast writer or one large command could by then have taken the space of
 //! the checkpoint that frees the volume.
 
+use almadia_command::planted::Mutant;
 use almadia_command::{Command, Kind};
 use almadia_store::{Growth, View};
 use std::sync::Mutex;
@@ -76,7 +77,10 @@ impl DiskAllowance {
         let bytes_max = self.tombstone_bytes_max();
         let is_expiry =
             matches!(&command.kind, Some(Kind::LeaseRevoke(revoke)) if revoke.expired_in_term != 0);
-        growth.disk_bytes > bytes_max && !is_expiry && view.range_deletion_bytes(command) > bytes_max
+        growth.disk_bytes > bytes_max
+            && !is_expiry
+            && !Mutant::TombstonesDoNotFit.is_planted()
+            && view.range_deletion_bytes(command) > bytes_max
     }
 
     /// Whether only a new revision can free the volume: the tombstones of the compacted revision are not written, and no

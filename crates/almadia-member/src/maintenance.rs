@@ -14,6 +14,7 @@ pub(crate) use repair::{RepairRecords, send_records};
 use crate::gate::{DiskSpace, SpaceGate, WriteAccess};
 use crate::limits::Limits;
 use crate::waiters::ProposalWaiters;
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Revision};
 use almadia_consensus::{BackgroundJob, Consensus, ConsensusStopped, PeerNetwork, StorageHandle};
 use almadia_disk::Disk;
@@ -375,7 +376,7 @@ impl Maintenance {
         SpaceRequirement {
             spare_bytes: self.wal.next_spare_bytes(),
             checkpoint_bytes: demand.unsaved_put_bytes + rewrite_bytes,
-            deletion_bytes: demand.deletion_bytes,
+            deletion_bytes: demand.deletion_bytes * u64::from(!Mutant::TombstonesDoNotFit.is_planted()),
             spares_ready: self.wal.spares_ready(),
             spares_fail: files.spares_fail.load(Ordering::Relaxed),
             has_reserve: self.gate.has_reserve(),

@@ -97,6 +97,12 @@ pub fn attempt(bug: impl Into<Mutant>, by: MutantRun) -> Option<CaughtBug> {
 #[cfg(feature = "planted")]
 pub fn catch(bug: impl Into<Mutant>, replay: bool, from: u64, tries: u64) -> Option<CaughtBug> {
     let bug = bug.into();
+    let amplifying = crate::amplification::SEEDS;
+    // No other kind of run has the small budgets and volumes that such a bug needs.
+    let from = match recorded(bug.name()) {
+        Some(MutantRun::Seed(seed)) if amplifying.contains(&seed) => from.max(amplifying.start),
+        _ => from,
+    };
     let recorded = recorded(bug.name()).filter(|_| replay);
     let scenarios = ALL.iter().map(|(name, _)| MutantRun::Scenario(name));
     let seeds = (from..from + tries).map(MutantRun::Seed);

@@ -1,7 +1,7 @@
 //! Opens the log and the store, and checks that they are consistent.
 
 use super::{ForcedRecovery, NodeError, Random, draw_from};
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_consensus::{ApplyPace, StorageHandle};
 use almadia_disk::{Disk, DiskError};
 use almadia_store::disk::{Damage, DiskStore, StorageError};
@@ -84,6 +84,12 @@ pub(super) fn open(
         .map(|paging| paging.budget_bytes())
         .filter(|budget| *budget < index_bytes)
     {
+        if Mutant::StartRefusesIndex.is_planted() {
+            return Err(NodeError::BudgetTooSmall {
+                budget_bytes,
+                index_bytes,
+            });
+        }
         // Deletions and a leader with a larger budget can cause this, and only a running member can compact.
         warn!(
             index_bytes,

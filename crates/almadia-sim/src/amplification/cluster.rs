@@ -21,6 +21,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The store's part of the 64 MiB that a process may use beyond 1.25 times its budget.
 const STORE_ALLOWANCE_BYTES: u64 = 16 << 20;
 
+/// The same for a process whose checkpoints have failed. It may have to apply the puts in its log to reach a deletion.
+const EMERGENCY_ALLOWANCE_BYTES: u64 = 40 << 20;
+
 /// A cluster with small budgets and volumes.
 pub(super) struct CheckedCluster {
     pub(super) world: World,
@@ -28,7 +31,9 @@ pub(super) struct CheckedCluster {
     /// The current fault and its machine.
     pub(super) fault: Option<(VolumeFault, usize)>,
     recorder: Recorder,
-    store_bytes_max: u64,
+    budget_bytes: u64,
+    /// The machine and incarnation of the last process whose checkpoints the fault made fail.
+    emergency: Option<(usize, u64)>,
     /// The number of requests by outcome, since the last summary.
     outcomes: BTreeMap<String, u64>,
 }
@@ -64,7 +69,8 @@ impl CheckedCluster {
             observer: Observer::new(false),
             fault: None,
             recorder: Recorder::default(),
-            store_bytes_max: budget_bytes / 4 * 5 + STORE_ALLOWANCE_BYTES,
+            budget_bytes,
+            emergency: None,
             outcomes: BTreeMap::new(),
         }
     }
@@ -135,7 +141,9 @@ impl CheckedCluster {
     fn step(&mut self) -> Result<(), Failure> {
         watchdog::note_time(self.world.now_ms());
         if let Some((fault, machine)) = self.fault {
-            fault.sustain(&self.world.hosts[machine]);
+            let host = &self.world.hosts[machine];
+            fault.sustain(host);
+            self.emergency = fault.fails_checkpoints().then(|| (machine, host.life_number()));
         }
         let events = self.world.step();
         if let Some(text) = crate::panics::take().into_iter().next() {
@@ -152,12 +160,13 @@ impl CheckedCluster {
             }
         }
         for host in &self.world.hosts {
-            if host.load.state().measure_store() > self.store_bytes_max {
-                let text = format!(
-                    "the limit is {} KiB: {}",
-                    self.store_bytes_max >> 10,
-                    describe(host)
-                );
+            let allowance_bytes = match self.emergency == Some((host.index, host.life_number())) {
+                true => EMERGENCY_ALLOWANCE_BYTES,
+                false => STORE_ALLOWANCE_BYTES,
+            };
+            let bytes_max = self.budget_bytes / 4 * 5 + allowance_bytes;
+            if host.load.state().measure_store() > bytes_max {
+                let text = format!("the limit is {} KiB: {}", bytes_max >> 10, describe(host));
                 return self.fail("store memory", text);
             }
         }
@@ -172,8 +181,10 @@ fn describe(host: &Host) -> String {
     let state = host.member().map_or("not started".to_owned(), |member| {
         let (status, index_kib) = (member.status(), member.view().memory().index_bytes >> 10);
         format!(
-            "applied {} of {}, index {index_kib} KiB",
-            status.applied, status.last_log
+            "applied {} of {}, index {index_kib} KiB, problem {:?}",
+            status.applied,
+            status.last_log,
+            member.health().problem
         )
     });
     let peak_kib = host.load.state().measure_store() >> 10;

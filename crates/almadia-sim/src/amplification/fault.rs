@@ -52,6 +52,10 @@ impl VolumeFault {
         self.kind == FaultKind::Failing && self.volume != VolumeKind::Data
     }
 
+    pub(super) fn fails_checkpoints(self) -> bool {
+        matches!(self.kind, FaultKind::Full | FaultKind::Failing) && self.volume != VolumeKind::Wal
+    }
+
     pub(super) fn begin(self, host: &mut Host, rng: &mut SeededRng) {
         match self.kind {
             FaultKind::Full => drop(self.disk(host).create(FILLER).expect("an empty file fits")),

@@ -206,22 +206,30 @@ impl HistoryRun {
         self.cluster.wait(RETRY_MS)
     }
 
-    /// Deletes all keys, in smaller ranges if the member rejects one request.
+    /// Deletes all keys, or else smaller ranges with a compaction after each, as the manual advises.
     fn delete_all(&mut self) -> Result<(), Failure> {
         let all = delete_from("\0".into(), false);
         if self.attempt(all.clone())? {
             return Ok(());
         }
         let mut parts = self.requests.delete_in_parts().into_iter().chain([all]);
-        parts.try_for_each(|part| self.require("deleting helps", &part))
+        parts.try_for_each(|part| {
+            self.require("deleting helps", &part)?;
+            self.compact()
+        })
     }
 
-    fn resume(&mut self) -> Result<(), Failure> {
-        // A compaction that timed out may have been applied, so only the puts are judged.
+    /// Compacts to the current revision. Only the requests that depend on this are judged.
+    fn compact(&mut self) -> Result<(), Failure> {
         let deadline_ms = self.recovery_deadline_ms();
         while !self.is_compacted() && self.cluster.world.now_ms() < deadline_ms {
             self.attempt(self.compaction())?;
         }
+        Ok(())
+    }
+
+    fn resume(&mut self) -> Result<(), Failure> {
+        self.compact()?;
         for machine in 0..self.settings.member_count {
             self.machine = machine;
             let puts = self.requests.create(0);

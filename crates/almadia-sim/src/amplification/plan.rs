@@ -59,7 +59,7 @@ pub(super) fn draw(seed: u64) -> (HistorySettings, Vec<HistoryStep>) {
     let mut rng = SeededRng::new(seed, "amplification plan");
     let fault = fault_of(seed);
     let has_wal_dir = fault.map_or(rng.per_mille(500), |fault| fault.volume != VolumeKind::Shared);
-    let settings = HistorySettings {
+    let mut settings = HistorySettings {
         member_count: *rng.pick(&[1, 3]),
         budget_mib: *rng.pick(&[2, 4, 8, 16]),
         data_mib: rng.between(12, 64),
@@ -67,6 +67,10 @@ pub(super) fn draw(seed: u64) -> (HistorySettings, Vec<HistoryStep>) {
         keeps_history: rng.per_mille(500),
         shape: draw_shape(seed, &mut rng),
     };
+    if seed % 8 == 2 {
+        // Long random keys would otherwise always exhaust the budget before the volume.
+        (settings.budget_mib, settings.data_mib) = (128, 12 + settings.data_mib % 16);
+    }
     (settings, draw_steps(fault, settings.keeps_history, &mut rng))
 }
 

@@ -5,6 +5,7 @@
 //! therefore omits those tombstones. It needs space for the live records of partly dead segments instead.
 
 use almadia_command::Revision;
+use almadia_command::planted::Mutant;
 
 use super::batch::{infos, remove_all};
 use super::checkpoint::SegmentReplacement;
@@ -32,7 +33,7 @@ impl DiskStore {
     ) -> Result<u64, StorageError> {
         let (compacted, free_bytes, failed) = (view.compacted(), self.free_bytes(), self.failed_attempt);
         let has_improved = compacted > failed.compacted || free_bytes - free_bytes / 8 > failed.free_bytes;
-        if compacted.0 <= self.current.revision || !has_improved {
+        if compacted.0 <= self.current.revision || !has_improved || Mutant::TombstonesDoNotFit.is_planted() {
             return Err(error);
         }
         self.abandon_rewrite();
