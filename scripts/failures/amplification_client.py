@@ -136,8 +136,11 @@ class AmplifyingClient:
             return
         request = message((1, groups[0].prefix), (2, groups[-1].prefix + b"\xff"), (3, prev_kv))
         self._note_deletion(groups, self.call("KV/DeleteRange", request))
-        if len(groups) > 1 and any(advice in self.outcomes[-1] for advice in ("smaller", "paginate")):
+        error = self.outcomes[-1]
+        if len(groups) > 1 and any(advice in error for advice in ("smaller", "fewer keys", "paginate")):
             self.delete(groups[: len(groups) // 2], prev_kv)
+            if "compact after" in error:
+                self.compact()
             self.delete(groups[len(groups) // 2 :], prev_kv)
 
     def delete_all(self) -> bool:
