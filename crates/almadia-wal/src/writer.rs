@@ -105,8 +105,8 @@ impl Writer {
         metadata: LogMetadata,
         options: Options,
     ) -> Self {
-        // A frame up to this size fits into every spare.
-        let capacity = (options.segment_bytes_min - HEADER_BYTES) as usize;
+        // A frame up to this size fits into every spare, and leaves its last block for an early purge.
+        let capacity = (options.segment_bytes_min - HEADER_BYTES) as usize - BLOCK_BYTES;
         Self {
             shared,
             current,
@@ -309,7 +309,7 @@ impl Writer {
             return Ok(true);
         }
         // The last block is kept for an early purge, unless a next segment is certain.
-        let Some(spare) = self.take_spare(HEADER_BYTES + frame_bytes)? else {
+        let Some(spare) = self.take_spare(HEADER_BYTES + frame_bytes + BLOCK_BYTES as u64)? else {
             return Ok(false);
         };
         match end == self.current.bytes {

@@ -272,6 +272,25 @@ fn purge_unblocks_writer_on_full_disk() {
     }
 }
 
+/// A segment that is created for one large entry also keeps its last block for a purge.
+#[test]
+fn purge_unblocks_writer_after_oversized_entry() {
+    let disk = MemDisk::new();
+    let mut log = open(&disk).unwrap();
+    log.append_range(1, 2, 1, 300_000);
+    log.flush();
+    disk.set_capacity(0);
+    let _ = log.wal.prepare_spares();
+    log.append_range(3, 3, 1, 300_000);
+    log.flush();
+    assert!(log.wal.waits_for_room());
+    log.wal.purge_to(id(1, 1));
+    log.flush();
+    let _ = log.wal.prepare_spares();
+    log.flush();
+    assert_eq!(log.completed().last(), Some(&(3, true)));
+}
+
 #[test]
 fn waiting_thread_resumes_with_free_space_and_exits_on_close() {
     for has_room in [true, false] {
