@@ -1,6 +1,7 @@
 """Runs generated histories of amplifying writes, and checks memory, restarts, durability and recovery."""
 
 import argparse
+import dataclasses
 import os
 import shutil
 import subprocess
@@ -31,6 +32,7 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="amplification.sh", description=__doc__)
     parser.add_argument("seeds", type=seed_range, nargs="*", default=[range(1, 53)], help="N or N-M (default: 1-52)")
     parser.add_argument("--fills", action="store_true", help="only fill one member's volume, then delete and compact")
+    parser.add_argument("--budget", type=int, metavar="MIB", help="use this memory budget in every history")
     parser.add_argument("--plan", action="store_true", help="print the histories without running them")
     parser.add_argument("--verbose", action="store_true", help="print the steps of histories that pass, too")
     parser.add_argument("--worker", type=Path, help=argparse.SUPPRESS)
@@ -49,6 +51,7 @@ def run_worker(seed: int, options: argparse.Namespace) -> int:
     with tempfile.TemporaryDirectory() as directory:
         command = [*UNSHARE, sys.executable, "-B", __file__, str(seed), f"--worker={directory}"]
         command += ["--fills"] if options.fills else []
+        command += [f"--budget={options.budget}"] if options.budget else []
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         lines = done.stdout.splitlines()
         for line in lines if done.returncode or options.verbose else lines[-1:]:
@@ -65,6 +68,7 @@ def run_worker(seed: int, options: argparse.Namespace) -> int:
 def main() -> None:
     options = parse_options()
     plans = [(draw_fill if options.fills else draw_history)(seed) for seeds in options.seeds for seed in seeds]
+    plans = [dataclasses.replace(plan, budget_mib=options.budget or plan.budget_mib) for plan in plans]
     if options.plan:
         print(*(f"{plan}\n  {' '.join(plan.steps)}" for plan in plans), sep="\n")
         return
