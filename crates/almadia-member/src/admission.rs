@@ -62,7 +62,7 @@ pub enum SubmitError {
     },
     /// The volume has no space for the tombstones of the keys that the command deletes. It was not applied.
     #[error(
-        "the deletion needs about {bytes} bytes of disk space, but {bytes_max} are available; delete fewer keys at a time, and compact after each deletion"
+        "the deletion needs about {bytes} bytes of disk space, but {bytes_max} are available; delete fewer keys at a time and compact after each deletion, or free up space on the volume"
     )]
     DeletesTooMuch {
         /// The estimated size of the tombstones.

@@ -440,7 +440,9 @@ impl Maintenance {
                     tracing::error!(
                         free_mib,
                         volume,
-                        "disk is nearly full. Puts are rejected until you compact, free up space, or enlarge the volume"
+                        needed_mib = need.reopening_bytes(space).div_ceil(1024 * 1024),
+                        kept_for_deletions_mib = need.deletion_bytes / (1024 * 1024),
+                        "disk is nearly full. Puts are rejected until you delete keys and compact, free up space, or enlarge the volume"
                     );
                 }
                 DiskSpace::Exhausted => {

@@ -214,7 +214,7 @@ impl ReadEstimate {
         let bytes: u64 = shared.budget.build_for(client, self.keys, measure).await?;
         if bytes > bytes_max {
             return Err(Status::resource_exhausted(format!(
-                "almadia: the response would load more than {bytes_max} bytes from disk; paginate with a limit, or raise --memory-budget-bytes"
+                "almadia: the response would load more than {bytes_max} bytes from disk; paginate with a limit, split a write or omit prev_kv, or raise --memory-budget-bytes"
             )));
         }
         Ok(bytes)
