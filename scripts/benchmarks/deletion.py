@@ -54,14 +54,14 @@ def compare(name: str, cluster: Cluster, keys: int, lease: int, options: Options
     p99_ms, max_ms = max(sample.p99_ms for sample in samples), max(sample.max_ms for sample in samples)
     cells = {
         "Quiet p99": f"{quiet.p99_ms:.1f} ms",
-        "p99": f"{p99_ms:,.1f} ms ({p99_ms / quiet.p99_ms:.1f}×)",
+        "p99": f"{p99_ms:,.1f} ms ({p99_ms / quiet.p99_ms:.1f}\N{MULTIPLICATION SIGN})",
         "Longest put": f"{max_ms:,.0f} ms",
         "The deletion": f"{took.result() * 1000:,.0f} ms",
     }
     title = f"{'Lease' if lease else 'Range'} of {keys:,} keys"
     return Row(
         f"{name}: {title}",
-        f"{P99_RATIO_MAX}× the quiet p99",
+        f"{P99_RATIO_MAX}\N{MULTIPLICATION SIGN} the quiet p99",
         "; ".join(f"{column.lower()} {cell}" for column, cell in cells.items()),
         usage.cpu(),
         usage.memory(),
