@@ -36,9 +36,9 @@ pub enum ProposalResult {
 }
 
 /// Why a leader did not append a proposal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rejection {
-    /// The member is not the leader of the proposal's term.
+    /// The member is not the leader of the proposal's term, or no majority has responded to it recently.
     NotLeader,
     /// The leader is low on disk space or memory.
     NoSpace,
@@ -212,8 +212,8 @@ impl ProposalWaiters {
         self.state().waiting.len()
     }
 
-    /// Returns true if any of these tickets is pending and was not resent. Rejections of resent proposals are ignored,
-    /// so those may stay pending until the caller times out, and must not delay other commands.
+    /// Returns true if any of these tickets is pending and was not resent. A resent proposal that a leader of an older
+    /// release rejects stays pending until the caller times out, and must not delay other commands.
     pub fn holds_window(&self, tickets: &RangeInclusive<Ticket>) -> bool {
         let state = self.state();
         let mut pending = state.waiting.range(tickets.clone());
@@ -246,18 +246,26 @@ impl ProposalWaiters {
         }
     }
 
-    /// Handles a rejection, which is final only if the proposal was sent once. A leader that appended an earlier copy,
-    /// crashed and restarted before an election may reject the resent copy. A resent proposal therefore stays pending
-    /// until it, or an entry of a later term, is applied.
+    /// Handles the rejection of one copy, which is final only if the proposal was sent once. A leader that appended an
+    /// earlier copy, crashed and restarted before an election may reject the resent copy. A resent proposal therefore
+    /// stays pending until it, or an entry of a later term, is applied.
     pub fn refused(&self, ticket: Ticket, rejection: Rejection) {
-        let mut state = self.state();
+        let state = self.state();
         if state
             .waiting
             .get(&ticket)
-            .is_some_and(|waiting| waiting.sends > 1)
+            .is_some_and(|waiting| waiting.sends <= 1)
         {
-            return;
+            self.reject(state, ticket, rejection);
         }
+    }
+
+    /// Handles a rejection that covers every copy of the proposal.
+    pub fn never_appended(&self, ticket: Ticket, rejection: Rejection) {
+        self.reject(self.state(), ticket, rejection);
+    }
+
+    fn reject(&self, mut state: MutexGuard<'_, WaitersState>, ticket: Ticket, rejection: Rejection) {
         if let Some(waiting) = state.waiting.remove(&ticket) {
             let settled = match rejection {
                 Rejection::NotLeader => ProposalResult::Lost,

@@ -323,7 +323,10 @@ impl ForwardClient {
         match reply {
             ForwardReply::Refused(refused) => {
                 for ticket in &refused.tickets {
-                    self.waiters.refused(Ticket(*ticket), refused.rejection());
+                    match refused.is_final {
+                        true => self.waiters.never_appended(Ticket(*ticket), refused.rejection()),
+                        false => self.waiters.refused(Ticket(*ticket), refused.rejection()),
+                    }
                 }
             }
             ForwardReply::ReadIndex(confirmed) => {

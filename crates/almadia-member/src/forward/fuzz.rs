@@ -57,6 +57,7 @@ fn replies() -> Vec<Bytes> {
         tickets: vec![1, 2, 300],
         no_space: true,
         rate_limited: false,
+        is_final: true,
     };
     let kind = Some(LeaderResponseKind::KeptAlive(KeepAliveResults {
         ttls: vec![60, -1],

@@ -2,6 +2,9 @@
 //!
 //! A follower resends its pending proposals after reconnecting. To deduplicate them, the leader tracks each follower's
 //! highest accepted ticket and its rejected tickets for the current term. It never waits for outcomes.
+//!
+//! A restarted leader needs a new term, so the process that leads a term has seen every copy of that term's proposals.
+//! Only its rejections are final.
 
 use super::wire::{
     self, ForwardReply, ForwardRequest, NumberedMessage, Propose, ReadIndex, RejectedTickets, ToFollower,
@@ -18,7 +21,7 @@ use almadia_consensus::{Consensus, Pipe, RejectionSink};
 use bytes::Bytes;
 use prost::Message;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use tokio::sync::{Notify, mpsc};
 
 /// Maximum number of rejected tickets retained per follower and term. The oldest are dropped first, and a proposal that
@@ -32,6 +35,8 @@ const REJECTED_MAX: usize = 64 * 1024;
 #[derive(Debug, Default)]
 pub struct AcceptedTickets {
     state: Mutex<TermTickets>,
+    /// The outboxes of the open pipes that have carried proposals.
+    outboxes: Mutex<Vec<(MemberId, Weak<RejectionOutbox>)>>,
 }
 
 #[derive(Debug, Default)]
@@ -56,10 +61,7 @@ struct ClassifiedProposals {
 impl AcceptedTickets {
     /// Classifies received proposals. Those for an earlier term are rejected, because they can no longer be appended.
     fn classify(&self, from: MemberId, term: Term, proposals: Vec<Proposal>) -> ClassifiedProposals {
-        let mut state = self
-            .state
-            .lock()
-            .expect("no task panics while holding the accepted tickets");
+        let mut state = lock(&self.state);
         let mut classified = ClassifiedProposals::default();
         if term < state.term {
             classified.reject = proposals
@@ -87,11 +89,22 @@ impl AcceptedTickets {
         classified
     }
 
+    /// Returns whether the tickets of `term` are still tracked. If so, they have been tracked without a gap.
+    fn tracks(&self, term: Term) -> bool {
+        lock(&self.state).term == term
+    }
+
+    /// Sends the future rejections of a follower's proposals to `outbox`, for as long as it exists.
+    fn subscribe(&self, from: MemberId, outbox: &Arc<RejectionOutbox>) {
+        let mut outboxes = lock(&self.outboxes);
+        outboxes.retain(|(_, outbox)| outbox.strong_count() > 0);
+        outboxes.push((from, Arc::downgrade(outbox)));
+    }
+
+    /// Records a rejection and reports it on all pipes of the follower. The pipe that carried the proposal may have
+    /// broken since, and the copy on the next pipe was then dropped as a duplicate.
     fn record_rejection(&self, from: MemberId, term: Term, ticket: Ticket, rejection: Rejection) {
-        let mut state = self
-            .state
-            .lock()
-            .expect("no task panics while holding the accepted tickets");
+        let mut state = lock(&self.state);
         if state.term == term {
             let accepted = state.followers.entry((from, ticket.life())).or_default();
             accepted.refused.insert(ticket, rejection);
@@ -99,33 +112,48 @@ impl AcceptedTickets {
                 accepted.refused.pop_first();
             }
         }
+        drop(state);
+        let outboxes = lock(&self.outboxes);
+        let of_follower = outboxes.iter().filter(|(follower, _)| *follower == from);
+        for outbox in of_follower.filter_map(|(_, outbox)| outbox.upgrade()) {
+            outbox.push(term, ticket, rejection);
+        }
     }
 }
 
-/// Batches the rejections for one pipe and term.
-struct PipeRejections {
+/// Receives the rejections by consensus for one follower and term.
+struct FollowerRejections {
     from: MemberId,
     term: Term,
     accepted: Arc<AcceptedTickets>,
-    outbox: Arc<RejectionOutbox>,
 }
 
-#[derive(Default)]
-struct RejectionOutbox {
-    refused: Mutex<Vec<u64>>,
-    filled: Notify,
-}
-
-impl RejectionSink for PipeRejections {
+impl RejectionSink for FollowerRejections {
     fn refused(&self, ticket: Ticket) {
         self.accepted
             .record_rejection(self.from, self.term, ticket, Rejection::NotLeader);
-        self.outbox
-            .refused
-            .lock()
-            .expect("no task panics while holding the outbox")
-            .push(ticket.0);
-        self.outbox.filled.notify_one();
+    }
+}
+
+/// Batches the rejections for one pipe. Beyond [`REJECTED_MAX`] of one kind, the pipe is stalled and gets no more.
+#[derive(Debug, Default)]
+struct RejectionOutbox {
+    refused: Mutex<BTreeMap<(Term, Rejection), Vec<u64>>>,
+    filled: Notify,
+}
+
+impl RejectionOutbox {
+    fn push(&self, term: Term, ticket: Ticket, rejection: Rejection) {
+        let mut refused = lock(&self.refused);
+        let tickets = refused.entry((term, rejection)).or_default();
+        if tickets.len() < REJECTED_MAX {
+            tickets.push(ticket.0);
+        }
+        self.filled.notify_one();
+    }
+
+    fn take(&self) -> BTreeMap<(Term, Rejection), Vec<u64>> {
+        std::mem::take(&mut lock(&self.refused))
     }
 }
 
@@ -168,10 +196,7 @@ pub async fn serve(context: ForwardContext, from: MemberId, pipe: Pipe) {
                 }
             }
             () = outbox.filled.notified() => {
-                let tickets =
-                    std::mem::take(&mut *outbox.refused.lock().expect("no task panics while holding the outbox"));
-                let refused = ForwardReply::Refused(RejectedTickets::new(tickets, Rejection::NotLeader));
-                if send_reply(&session.send, refused).await.is_none() {
+                if session.send_rejections().await.is_none() {
                     return;
                 }
             }
@@ -276,8 +301,11 @@ impl ForwardSession {
                 }
             }
         }
+        let rejections = self.rejections(term);
         let classified = self.accepted.classify(self.from, term, proposals);
-        let mut refused = classified.reject;
+        for (ticket, rejection) in classified.reject {
+            self.outbox.push(term, ticket, rejection);
+        }
         let (mut append, view) = (classified.append, self.consensus.view());
         append.retain(|proposal| {
             let Err(rejection) = self.admission.admit_forwarded(proposal, &view) else {
@@ -285,50 +313,47 @@ impl ForwardSession {
             };
             self.accepted
                 .record_rejection(self.from, term, proposal.ticket(), rejection);
-            refused.push((proposal.ticket(), rejection));
             false
         });
         drop(view);
         // The proposals enter the log before the rejections are sent: when the connection breaks in between, the log has what was accepted.
-        let rejections = self.rejections(term);
         let log_bytes = append.iter().map(|it| it.bytes().len() as u64).sum();
         self.consensus.submit(append, term, &rejections).await.ok()?;
-        for rejection in [Rejection::NotLeader, Rejection::NoSpace, Rejection::RateLimit] {
-            let tickets = refused
-                .iter()
-                .filter(|refused| refused.1 == rejection)
-                .map(|refused| refused.0.0);
-            let tickets: Vec<u64> = tickets.collect();
-            if !tickets.is_empty() {
-                send_reply(
-                    &self.send,
-                    ForwardReply::Refused(RejectedTickets::new(tickets, rejection)),
-                )
-                .await?;
-            }
-        }
+        self.send_rejections().await?;
         if let Some(until) = self.admission.gate().allowance().pace(log_bytes) {
             tokio::time::sleep_until(until).await;
         }
         Some(())
     }
 
+    async fn send_rejections(&self) -> Option<()> {
+        for ((term, rejection), tickets) in self.outbox.take() {
+            let standing = *self.consensus.standing().borrow();
+            let is_final = standing.leading && standing.term == term && self.accepted.tracks(term);
+            let rejected = RejectedTickets::new(tickets, rejection, is_final);
+            send_reply(&self.send, ForwardReply::Refused(rejected)).await?;
+        }
+        Some(())
+    }
+
     fn rejections(&mut self, term: Term) -> Arc<dyn RejectionSink> {
         match &self.rejections {
-            Some((at, rejections)) if *at == term => rejections.clone(),
-            _ => {
-                let (accepted, outbox) = (self.accepted.clone(), self.outbox.clone());
-                let rejections: Arc<dyn RejectionSink> = Arc::new(PipeRejections {
-                    from: self.from,
-                    term,
-                    accepted,
-                    outbox,
-                });
-                self.rejections = Some((term, rejections.clone()));
-                rejections
-            }
+            Some((at, rejections)) if *at == term => return rejections.clone(),
+            Some(_) => {}
+            None => self.accepted.subscribe(self.from, &self.outbox),
         }
+        let rejections: Arc<dyn RejectionSink> = Arc::new(FollowerRejections {
+            from: self.from,
+            term,
+            accepted: self.accepted.clone(),
+        });
+        self.rejections = Some((term, rejections.clone()));
+        rejections
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no task panics while holding tickets")
 }
 
 async fn send_reply(send: &mpsc::Sender<Bytes>, reply: ForwardReply) -> Option<()> {
@@ -365,6 +390,24 @@ mod tests {
         let again = accepted.classify(MemberId(2), Term(1), proposals(&[5, 6]));
         assert_eq!(again.reject, vec![(Ticket(5), Rejection::RateLimit)]);
         assert!(again.append.is_empty());
+    }
+
+    #[test]
+    fn late_rejection_reaches_the_next_pipe_of_its_follower() {
+        let accepted = AcceptedTickets::default();
+        let [broken, next, other] = [2, 2, 3].map(|follower| {
+            let outbox = Arc::default();
+            accepted.subscribe(MemberId(follower), &outbox);
+            accepted.classify(MemberId(follower), Term(1), proposals(&[5]));
+            outbox
+        });
+        drop(broken);
+        accepted.record_rejection(MemberId(2), Term(1), Ticket(5), Rejection::NotLeader);
+        assert_eq!(
+            next.take(),
+            BTreeMap::from([((Term(1), Rejection::NotLeader), vec![5])])
+        );
+        assert!(other.take().is_empty());
     }
 
     #[test]
@@ -427,6 +470,7 @@ mod tests {
         let accepted = AcceptedTickets::default();
         accepted.classify(MemberId(2), Term(4), proposals(&[7]));
         let late = accepted.classify(MemberId(2), Term(3), proposals(&[6]));
+        assert!(!accepted.tracks(Term(3)), "its rejection is not final");
         assert_eq!(
             late,
             ClassifiedProposals {

@@ -72,7 +72,7 @@ pub struct ToFollower {
 /// A leader's reply.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum ForwardReply {
-    /// The proposals with these tickets were definitely not appended.
+    /// The proposals with these tickets were not appended.
     #[prost(message, tag = "1")]
     Refused(RejectedTickets),
     #[prost(message, tag = "2")]
@@ -96,15 +96,19 @@ pub struct RejectedTickets {
     /// Rejected by a prefix rate limit. Rate limits require cluster version 3, so all receivers support this field.
     #[prost(bool, tag = "3")]
     pub rate_limited: bool,
+    /// No copy that was sent on another connection was appended either. Older releases never set this.
+    #[prost(bool, tag = "4")]
+    pub is_final: bool,
 }
 
 impl RejectedTickets {
     /// Creates a list of tickets that were rejected for the same reason.
-    pub fn new(tickets: Vec<u64>, rejection: Rejection) -> Self {
+    pub fn new(tickets: Vec<u64>, rejection: Rejection, is_final: bool) -> Self {
         Self {
             tickets,
             no_space: rejection == Rejection::NoSpace,
             rate_limited: rejection == Rejection::RateLimit,
+            is_final,
         }
     }
 

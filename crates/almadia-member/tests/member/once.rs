@@ -1,7 +1,6 @@
-//! Tests that a command is applied once if the leader crashes and restarts.
-//!
-//! The leader restarts before any other member is elected.
+//! Tests that a resent command is applied exactly once.
 
+use almadia_consensus::Lane;
 use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use std::time::Duration;
 const STEPS_MAX: u32 = 80;
 const STEP: Duration = Duration::from_micros(50);
 
+/// The leader restarts before any other member is elected.
 #[test]
 fn quick_leader_restart_does_not_apply_command_twice() {
     for steps in 0..STEPS_MAX {
@@ -46,4 +46,37 @@ async fn leader_gone_after(steps: u32) {
         "revisions made by one put, leader gone after {steps} steps"
     );
     assert_eq!(applied.outcome.revision, member.view().revision());
+}
+
+/// After an outage, the leader rejects proposals until a majority has responded to it again. No later term follows that
+/// could decide them.
+#[tokio::test(start_paused = true)]
+async fn resent_command_is_proposed_again_if_leader_rejects_it() {
+    let world = TestCluster::new(3);
+    world.start_all().await;
+    let first_leader = world.leader().await;
+    let mut running = world.ids();
+    running.sort_by_key(|id| *id != first_leader);
+    world.crash(running.pop().unwrap()).await;
+    let mut rejected_count = 0;
+    for outage_ms in (1300..1400).step_by(10) {
+        let leader = world.leader().await;
+        let member = world.member(*running.iter().find(|id| **id != leader).unwrap());
+        let before = member.propose(put("k", "v")).await.unwrap();
+        let lost_count = || member.vitals().tally().proposals_lost.get();
+        let lost_before = lost_count();
+        world.slow_down(Lane::Forward, Duration::from_millis(20));
+        let outage = async {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            world.isolate(leader, true);
+            tokio::time::sleep(Duration::from_millis(outage_ms)).await;
+            world.slow_down(Lane::Control, Duration::from_millis(20));
+            world.isolate(leader, false);
+        };
+        let (applied, ()) = tokio::join!(member.propose(put("k", "v")), outage);
+        rejected_count += u32::from(applied.unwrap().term == before.term && lost_count() > lost_before);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(member.view().revision().get(), before.outcome.revision.get() + 1);
+    }
+    assert!(rejected_count > 0, "no outage ended with a rejection");
 }
