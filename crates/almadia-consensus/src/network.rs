@@ -114,4 +114,9 @@ pub type DialFuture = Pin<Box<dyn Future<Output = Result<Pipe, DialError>> + Sen
 pub trait PeerNetwork: Send + Sync + 'static {
     /// Resolves `to`, connects and performs the handshake for one lane.
     fn dial(&self, to: PeerAddress, lane: Lane) -> DialFuture;
+
+    /// Describes the DNS or certificate error that failed the last dial to `peer`. Such a peer may well be running.
+    fn dns_or_certificate_error(&self, _peer: MemberId) -> Option<String> {
+        None
+    }
 }

@@ -127,7 +127,7 @@ impl Member {
             Ok(Some(index)) => tracing::warn!(
                 %index,
                 "the log has an unconfirmed change of authentication; rejecting requests that need a permission. \
-                 Start the other members, or use --force-new-cluster if they are lost"
+                 Restore the quorum to confirm it"
             ),
             Err(error) => tracing::warn!(
                 %error,

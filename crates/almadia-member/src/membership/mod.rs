@@ -26,7 +26,7 @@ pub use crate::released::membership::*;
 use crate::leader::{LeaderRequest, LeaderRequestError, LeaderRequestKind, LeaderResponseKind};
 use crate::member::{Member, ReadError};
 use almadia_command::{LogIndex, MemberId};
-use almadia_consensus::ClusterMember;
+use almadia_consensus::{ClusterMember, PeerAddress};
 use bytes::Bytes;
 use request::{Add, Change, ChangeOutcome, ChangeRequest, CompletedChange, Update};
 use std::sync::Arc;
@@ -312,6 +312,16 @@ impl Member {
     pub fn registered_peer_urls(&self, id: MemberId) -> Vec<String> {
         let found = self.consensus().members().into_iter().find(|one| one.id == id);
         found.map(|one| one.info.peer_urls).unwrap_or_default()
+    }
+
+    /// Returns the peers that this member may need after a leader change: all for a voter, and otherwise the voters.
+    pub fn failover_peers(&self) -> Vec<PeerAddress> {
+        let members = self.consensus().members();
+        let votes = members.iter().any(|one| one.id == self.id() && one.votes);
+        let peers = members
+            .iter()
+            .filter(|one| one.id != self.id() && (votes || one.votes));
+        peers.map(crate::overview::address_of).collect()
     }
 
     /// Returns true if the ID belongs to a removed member.

@@ -41,18 +41,46 @@ pub async fn watch_for_removal(member: Member, bootstrap: BootstrapService) {
     }
 }
 
-/// Logs the last log ID unless it equals `logged`, and returns it. Operators use this message to choose the survivor
-/// after a quorum loss, when they cannot authenticate to query the members.
-fn log_position(member: &Member, logged: Option<LogId>) -> Option<LogId> {
+/// The content of the last message about a missing quorum.
+#[derive(PartialEq, Eq)]
+struct QuorumLossReport {
+    last: LogId,
+    blames_dns_or_certificate: bool,
+}
+
+/// Logs the last log ID unless the report equals `logged`, and returns the report. Operators use this message to choose
+/// the survivor after a quorum loss, when they cannot authenticate to query the members.
+fn log_position(member: &Member, logged: Option<QuorumLossReport>) -> Option<QuorumLossReport> {
     let status = member.status();
     let last = member.inner.storage.log_id_at(status.last_log)?;
-    if logged != Some(last) {
-        let survivor = Survivor {
-            name: status.name,
-            cluster: status.cluster,
-        };
+    let cause = dns_or_certificate_errors(member);
+    let report = Some(QuorumLossReport {
+        last,
+        blames_dns_or_certificate: !cause.is_empty(),
+    });
+    if logged == report {
+        return report;
+    }
+    let survivor = Survivor {
+        name: status.name,
+        cluster: status.cluster,
+    };
+    if cause.is_empty() {
         tracing::warn!(last_term = %last.term, last_index = %last.index, %survivor, "this member has no quorum; if the other members are permanently lost, start the remaining \
          member that has the highest last_term and last_index with --force-new-cluster");
+    } else {
+        // The position is still needed: the name of a member that is lost for good does not resolve either.
+        tracing::warn!(cause, last_term = %last.term, last_index = %last.index, %survivor, "this member has no quorum; the other members may be running, so fix the cause of \
+         the failed connections first");
     }
-    Some(last)
+    report
+}
+
+fn dns_or_certificate_errors(member: &Member) -> String {
+    let network = member.inner.overview.network();
+    let voters = member.consensus().members().into_iter().filter(|one| one.votes);
+    let errors: Vec<String> = voters
+        .filter_map(|one| network.dns_or_certificate_error(one.id))
+        .collect();
+    errors.join("; ")
 }
