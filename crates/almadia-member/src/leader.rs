@@ -3,7 +3,7 @@
 //! The requests use the forward lane. Their types are defined here, and the modules that own the state handle them.
 //! Every request is self-contained and idempotent.
 
-use crate::access::leader_check::{AuthVersion, confirmed_view};
+use crate::access::leader_check::{AuthVersion, EncodedAuthTable, RenewalCheck, confirmed_view};
 use crate::corruption_check::{self, HashChecker};
 use crate::forward::client;
 use crate::leases::{Lessor, TtlLookup};
@@ -27,7 +27,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 pub struct LeaderRequest {
     #[prost(
         oneof = "LeaderRequestKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40, 50"
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40, 41, 42, 50"
     )]
     pub kind: Option<LeaderRequestKind>,
 }
@@ -68,6 +68,12 @@ pub enum LeaderRequestKind {
     /// Get the version of the leader's users and roles. Older releases send an empty response.
     #[prost(bool, tag = "40")]
     AuthVersion(bool),
+    /// Get the leader's users and roles. Older releases send an empty response.
+    #[prost(bool, tag = "41")]
+    AuthTable(bool),
+    /// Check whether a user may renew a lease. Older releases send an empty response.
+    #[prost(message, tag = "42")]
+    MayRenew(RenewalCheck),
     /// List the members that cannot write checkpoints or their WAL. Older releases send an empty response.
     #[prost(bool, tag = "50")]
     UnableToWrite(bool),
@@ -128,7 +134,7 @@ pub struct LeaseTtl {
 pub struct LeaderResponse {
     #[prost(
         oneof = "LeaderResponseKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40, 50"
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40, 41, 42, 50"
     )]
     pub kind: Option<LeaderResponseKind>,
 }
@@ -169,6 +175,12 @@ pub enum LeaderResponseKind {
     /// See [`LeaderRequestKind::AuthVersion`].
     #[prost(message, tag = "40")]
     AuthVersion(AuthVersion),
+    /// See [`LeaderRequestKind::AuthTable`].
+    #[prost(message, tag = "41")]
+    AuthTable(EncodedAuthTable),
+    /// See [`LeaderRequestKind::MayRenew`].
+    #[prost(bool, tag = "42")]
+    MayRenew(bool),
     /// See [`LeaderRequestKind::UnableToWrite`].
     #[prost(message, tag = "50")]
     UnableToWrite(MemberIds),
@@ -246,7 +258,13 @@ impl LeaderService {
         let kind = match request.kind? {
             LeaderRequestKind::AuthVersion(_) => {
                 let view = confirmed_view(&self.consensus).await?;
-                LeaderResponseKind::AuthVersion(AuthVersion::of(&view))
+                LeaderResponseKind::AuthVersion(AuthVersion::of(view.auth()))
+            }
+            LeaderRequestKind::AuthTable(_) => {
+                LeaderResponseKind::AuthTable(EncodedAuthTable::of(&*confirmed_view(&self.consensus).await?))
+            }
+            LeaderRequestKind::MayRenew(check) => {
+                LeaderResponseKind::MayRenew(check.passes(&*confirmed_view(&self.consensus).await?))
             }
             LeaderRequestKind::UnableToWrite(_) => {
                 let members = self.consensus.members_unable_to_write();

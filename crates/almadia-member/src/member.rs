@@ -179,6 +179,19 @@ impl Member {
     /// # Errors
     /// [`SubmitError`].
     pub async fn submit(&self, entry: Entry, client: ClientId) -> Result<AppliedCommand, SubmitError> {
+        self.submit_within(entry, client, self.request_limit()).await
+    }
+
+    /// Like [`Member::submit`], with `timeout` in place of the request timeout.
+    ///
+    /// # Errors
+    /// [`SubmitError`].
+    pub async fn submit_within(
+        &self,
+        entry: Entry,
+        client: ClientId,
+        timeout: Duration,
+    ) -> Result<AppliedCommand, SubmitError> {
         if self.inner.quarantine.is_active() {
             return Err(ProposeError::Corrupt.into());
         }
@@ -203,7 +216,7 @@ impl Member {
         let class = admission.admit(&entry.command, &self.view()).map_err(explain)?;
         drop(entry);
         let mut applied = proposals
-            .try_propose(&bytes, client, class)
+            .try_propose(&bytes, client, class, timeout)
             .await
             .map_err(explain)?;
         if matches!(applied.outcome.result, Err(Refusal::NoSpace)) {

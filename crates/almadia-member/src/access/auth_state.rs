@@ -8,6 +8,7 @@
 //! - It has joined the cluster before and finds no leader, or leads but cannot commit. Recovery from a lost quorum
 //!   needs its snapshot. Its log must have no unapplied entry that withdraws access.
 
+use super::leader_auth::LeaderAuthCache;
 use super::leader_check::AuthVersion;
 use crate::leader::{LeaderRequestKind, LeaderResponseKind};
 use crate::member::{Member, ReadError};
@@ -24,10 +25,7 @@ const LEADERLESS_MIN: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Maximum time to wait for the leader's [`AuthVersion`]. A leader of an earlier release never sends it.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Time to wait for a read barrier before querying the leader. The barrier usually completes first.
-const BARRIER_HEAD_START: Duration = Duration::from_millis(50);
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -37,6 +35,7 @@ pub(crate) struct AuthState {
     /// Whether the auth state has matched the leader's. Never reset, because any later lag is ordinary follower lag.
     matched_leader: AtomicBool,
     is_isolated_with_data: AtomicBool,
+    pub(super) leader_auth: LeaderAuthCache,
 }
 
 impl Member {
@@ -73,31 +72,22 @@ impl Member {
     /// # Errors
     /// The leader has newer users and roles, and this member does not apply them in time.
     pub async fn confirm_auth_state(&self) -> Result<(), ReadError> {
-        if !self.has_leader() {
-            return Ok(());
-        }
-        let comparison = async {
-            sleep(BARRIER_HEAD_START).await;
-            self.matches_leader().await
-        };
-        let matches = tokio::select! {
-            biased;
-            Ok(()) = self.read_barrier() => return Ok(()),
-            matches = comparison => matches,
-        };
-        match matches {
-            Some(false) => self.read_barrier().await,
-            Some(true) | None => Ok(()),
+        match self.newer_leader_auth().await? {
+            Some(newer) if newer.table.is_enabled() => self.read_barrier().await,
+            _ => Ok(()),
         }
     }
 
     /// Returns whether the local auth state is no more permissive than the leader's, or `None` if there is no response.
     async fn matches_leader(&self) -> Option<bool> {
+        let version = self.leader_auth_version().await?;
+        Some(!version.is_enabled || version == AuthVersion::of(self.view().auth()))
+    }
+
+    pub(super) async fn leader_auth_version(&self) -> Option<AuthVersion> {
         let response = self.ask_leader(LeaderRequestKind::AuthVersion(true).into());
         match timeout(LEADER_TIMEOUT, response).await.ok()?.ok()?.kind? {
-            LeaderResponseKind::AuthVersion(version) => {
-                Some(!version.is_enabled || version == AuthVersion::of(&self.view()))
-            }
+            LeaderResponseKind::AuthVersion(version) => Some(version),
             _ => None,
         }
     }

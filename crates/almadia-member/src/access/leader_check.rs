@@ -1,10 +1,11 @@
 //! Checks access on the leader, because a follower's auth state may be stale.
 
-use almadia_command::{Actor, Author, Cause};
+use almadia_command::{Actor, Author, Cause, LeaseId};
 use almadia_consensus::Consensus;
-use almadia_store::{RequiredPermission, View};
+use almadia_store::{AuthTable, RequiredPermission, View};
 use bytes::Bytes;
 use prost::Message;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -15,8 +16,11 @@ const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Identifies an auth state. The auth revision alone is insufficient, because enabling auth does not change it.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+/// Maximum size of an auth table that is sent in one frame. A follower gets a larger one only through the log.
+const TABLE_BYTES_MAX: usize = 4_000_000;
+
+/// Identifies and orders auth states. The auth revision is insufficient, because enabling auth does not change it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub struct AuthVersion {
     #[prost(uint64, tag = "1")]
     revision: u64,
@@ -25,11 +29,58 @@ pub struct AuthVersion {
 }
 
 impl AuthVersion {
-    pub(crate) fn of(view: &View) -> Self {
+    pub(crate) fn of(table: &AuthTable) -> Self {
         Self {
-            revision: view.auth().revision(),
-            is_enabled: view.auth().is_enabled(),
+            revision: table.revision(),
+            is_enabled: table.is_enabled(),
         }
+    }
+}
+
+/// The leader's users and roles, unless they exceed [`TABLE_BYTES_MAX`].
+#[derive(Clone, PartialEq, Eq, Message)]
+#[prost(skip_debug)]
+pub struct EncodedAuthTable {
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    table: Option<Bytes>,
+}
+
+/// Implemented manually to keep password hashes and the token secret out of logs.
+impl fmt::Debug for EncodedAuthTable {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("EncodedAuthTable").finish_non_exhaustive()
+    }
+}
+
+impl EncodedAuthTable {
+    pub(crate) fn of(view: &View) -> Self {
+        let table = Some(view.auth().to_bytes()).filter(|bytes| bytes.len() <= TABLE_BYTES_MAX);
+        Self { table }
+    }
+
+    pub(super) fn into_table(self) -> Option<AuthTable> {
+        AuthTable::from_bytes(self.table?).ok()
+    }
+}
+
+/// A lease, and the authenticated user that wants to renew it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RenewalCheck {
+    #[prost(string, tag = "1")]
+    pub(super) user: String,
+    #[prost(sfixed64, tag = "2")]
+    pub(super) lease: i64,
+}
+
+impl RenewalCheck {
+    pub(crate) fn passes(self, view: &View) -> bool {
+        let actor = Actor {
+            user: self.user,
+            auth_revision: view.auth().revision(),
+            internal: false,
+        };
+        view.permits(Some(&actor), RequiredPermission::WriteLease(LeaseId(self.lease)))
+            .is_ok()
     }
 }
 

@@ -5,15 +5,17 @@
 //! `docs/internals/auth.md` has the rules.
 
 pub(crate) mod auth_state;
+mod leader_auth;
 pub(crate) mod leader_check;
 mod requirement;
 pub(crate) mod unapplied;
 
+pub use leader_auth::LeaderAuth;
 pub use requirement::Requirement;
 
 use crate::member::{Member, ReadError};
 use almadia_command::Actor;
-use almadia_store::{Refusal, View};
+use almadia_store::{Refusal, RequiredPermission, View};
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -23,7 +25,7 @@ use std::sync::Arc;
 pub enum Freshness {
     /// The member knows the cluster's authentication state, but may lag.
     Local,
-    /// The member has the leader's users and roles, if the leader responds. For requests that act on the member or
+    /// The leader's users and roles apply, if the leader responds. For requests that act on the member or
     /// read something other than the view, and that must work without a quorum.
     CurrentAuth,
     /// The view is at least as new as any that the member served before its restart.
@@ -42,6 +44,10 @@ pub trait ViewSource: Sync {
     fn wait_for_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
     /// See [`Member::confirm_auth_state`].
     fn confirm_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
+    /// See [`Member::newer_leader_auth`].
+    fn newer_leader_auth(&self) -> impl Future<Output = Result<Option<LeaderAuth>, ReadError>> + Send {
+        async { self.confirm_auth_state().await.map(|()| None) }
+    }
     /// See [`Member::recovered`].
     fn recovered(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
     /// See [`Member::read_barrier`].
@@ -98,6 +104,12 @@ pub async fn authorize<C: Credentials>(
 ) -> Result<AuthorizedView, C::Error> {
     loop {
         wait_until_fresh(source, freshness).await?;
+        if freshness == Freshness::CurrentAuth
+            && let Some(permit) = Box::pin(permit_if_lagging(source, credentials, requirement)).await?
+        {
+            let view = source.view();
+            return Ok(AuthorizedView { view, permit });
+        }
         let view = source.view();
         match credentials.actor(&view) {
             // Another member may have issued the token a moment ago.
@@ -187,10 +199,24 @@ async fn wait_until_fresh(source: &impl ViewSource, freshness: Freshness) -> Res
     if !source.knows_auth_state() {
         Box::pin(source.wait_for_auth_state()).await?;
     }
-    if freshness == Freshness::CurrentAuth {
-        Box::pin(source.confirm_auth_state()).await?;
-    }
     Ok(())
+}
+
+/// Authorizes a request with the leader's users and roles. Returns `None` if the member's own are current.
+async fn permit_if_lagging<C: Credentials>(
+    source: &impl ViewSource,
+    credentials: &C,
+    requirement: Requirement<'_>,
+) -> Result<Option<Permit>, C::Error> {
+    use RequiredPermission::{Root, User, WriteLease};
+    let Requirement::Need(need @ (Root | User | WriteLease(_))) = requirement else {
+        source.confirm_auth_state().await?;
+        return Ok(None);
+    };
+    let Some(newer) = source.newer_leader_auth().await? else {
+        return Ok(None);
+    };
+    newer.permit(credentials, need).await.map(Some)
 }
 
 impl ViewSource for Member {
@@ -208,6 +234,10 @@ impl ViewSource for Member {
 
     fn confirm_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
         Self::confirm_auth_state(self)
+    }
+
+    fn newer_leader_auth(&self) -> impl Future<Output = Result<Option<LeaderAuth>, ReadError>> + Send {
+        Self::newer_leader_auth(self)
     }
 
     fn recovered(&self) -> impl Future<Output = Result<(), ReadError>> + Send {

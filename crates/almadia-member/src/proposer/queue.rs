@@ -108,6 +108,7 @@ impl ProposalQueue {
         bytes: &Bytes,
         client: ClientId,
         class: WriteClass,
+        timeout: Duration,
     ) -> Result<AppliedCommand, ProposalFailure> {
         let attempts = async {
             loop {
@@ -136,7 +137,7 @@ impl ProposalQueue {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         };
-        let outcome = tokio::time::timeout(self.timeout, attempts).await;
+        let outcome = tokio::time::timeout(timeout, attempts).await;
         if planted(Bug::TimeoutAsRefusal) && outcome.is_err() {
             return Err(ProposeError::Busy.into());
         }
@@ -161,7 +162,7 @@ impl ProposalQueue {
     /// [`ProposeError`].
     pub async fn propose_entry(&self, entry: &Entry) -> Result<AppliedCommand, ProposeError> {
         let bytes = entry.encode_bytes();
-        let proposed = self.try_propose(&bytes, ClientId::CLUSTER, WriteClass::default());
+        let proposed = self.try_propose(&bytes, ClientId::CLUSTER, WriteClass::default(), self.timeout);
         proposed.await.map_err(|failure| match failure {
             ProposalFailure::Error(error) => error,
             ProposalFailure::RateLimit => ProposeError::Busy,

@@ -41,6 +41,14 @@ pub enum RequiredPermission<'a> {
 }
 
 impl View {
+    /// Returns this view with other users and roles. The result is suitable only for permission checks.
+    #[must_use]
+    pub fn with_auth(&self, auth: AuthTable) -> Self {
+        let mut view = self.clone();
+        view.auth = auth;
+        view
+    }
+
     /// Checks that `actor` has the permission `need`, in this view. Always allowed while auth is disabled.
     ///
     /// # Errors

@@ -136,6 +136,19 @@ impl AuthTable {
         }
     }
 
+    /// Encodes the table for a peer. The bytes contain the password hashes and the token secret.
+    pub fn to_bytes(&self) -> Bytes {
+        self.encode()
+    }
+
+    /// Decodes the result of [`AuthTable::to_bytes`].
+    ///
+    /// # Errors
+    /// The bytes are malformed.
+    pub fn from_bytes(bytes: Bytes) -> Result<Self, TableError> {
+        Self::decode(bytes)
+    }
+
     /// Whether tokens can be issued only after [`AuthChangeKind::FirstSecret`](almadia_command::AuthChangeKind::FirstSecret).
     pub fn lacks_secret(&self) -> bool {
         self.content.tokens_since == NEVER
