@@ -61,7 +61,10 @@ pub(super) async fn change_password<B: Backend>(
         return token_secret::replace(shared, &caller, answer).await;
     }
     let len = request.encoded_len();
-    let password_hash = if request.password.is_empty() && request.hashed_password.is_empty() {
+    // As in etcd, the hash for a user without a password is ignored, even if it is malformed.
+    let has_no_hash = request.password.is_empty()
+        && (request.hashed_password.is_empty() || shared.has_no_password(&caller, &request.name).await?);
+    let password_hash = if has_no_hash {
         Bytes::new()
     } else {
         shared
@@ -76,6 +79,13 @@ pub(super) async fn change_password<B: Backend>(
 }
 
 impl<B: Backend> ServiceContext<B> {
+    async fn has_no_password(&self, caller: &Caller, name: &str) -> Result<bool, ApiError> {
+        let view = self
+            .authorize(caller, Freshness::Linearizable, RequiredPermission::Root)
+            .await?;
+        Ok(view.auth().user(name).is_some_and(|user| user.has_no_password()))
+    }
+
     /// Hashes a new password. Checks the permission first, so that unauthorized callers cannot consume CPU time.
     async fn hash(&self, caller: &Caller, password: String, hashed: &str) -> Result<Bytes, ApiError> {
         self.root_permit(caller, Freshness::Local).await?;

@@ -68,6 +68,12 @@ async fn login_rejects_invalid_credentials() {
         ..Default::default()
     };
     let _: pb::AuthUserAddResponse = guarded.root.change("UserAdd", card).await;
+    let malformed = pb::AuthUserChangePasswordRequest {
+        name: "card".to_owned(),
+        hashed_password: "!!".to_owned(),
+        ..Default::default()
+    };
+    let _: pb::AuthUserChangePasswordResponse = guarded.root.change("UserChangePassword", malformed).await;
     let no_password = "auth: authentication failed, password was given for no password user";
     for password in ["", "ignored"] {
         is_refused(
