@@ -1,6 +1,7 @@
 //! Defines the backend traits that the services use, implemented by members and test doubles.
 
 use almadia_command::{AlarmKind, ClusterId, Command, Entry, LeaseId, LogIndex, MemberId};
+use almadia_member::access::LeaderAuth;
 use almadia_member::log_dump::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
 use almadia_member::{ChangeResult, DatabaseSize, DefragmentError, MemberChangeError, MoveLeaderError};
@@ -55,6 +56,19 @@ pub trait Backend:
         }
     }
 
+    /// Like [`Backend::submit`], with `timeout` in place of the backend's own request timeout, if it has one.
+    ///
+    /// # Errors
+    /// [`SubmitError`].
+    fn submit_within(
+        &self,
+        entry: Entry,
+        client: ClientId,
+        _timeout: Duration,
+    ) -> impl Future<Output = Result<AppliedCommand, SubmitError>> + Send {
+        self.submit(entry, client)
+    }
+
     /// Counts a write that a quota rejected before it was submitted.
     fn count_quota_rejection(&self) {}
 
@@ -94,6 +108,14 @@ pub trait Backend:
     /// [`ReadError`].
     fn confirm_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
         std::future::ready(Ok(()))
+    }
+
+    /// See [`Member::newer_leader_auth`].
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    fn newer_leader_auth(&self) -> impl Future<Output = Result<Option<LeaderAuth>, ReadError>> + Send {
+        async { self.confirm_auth_state().await.map(|()| None) }
     }
 
     /// Returns the current view of this member's store.
@@ -200,7 +222,16 @@ impl Backend for Member {
         entry: Entry,
         client: ClientId,
     ) -> impl Future<Output = Result<AppliedCommand, SubmitError>> + Send {
-        Self::submit(self, entry, client)
+        Self::submit_within(self, entry, client, Self::request_limit(self))
+    }
+
+    fn submit_within(
+        &self,
+        entry: Entry,
+        client: ClientId,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<AppliedCommand, SubmitError>> + Send {
+        Self::submit_within(self, entry, client, timeout)
     }
 
     fn count_quota_rejection(&self) {
@@ -240,6 +271,10 @@ impl Backend for Member {
 
     fn confirm_auth_state(&self) -> impl Future<Output = Result<(), ReadError>> + Send {
         Self::confirm_auth_state(self)
+    }
+
+    fn newer_leader_auth(&self) -> impl Future<Output = Result<Option<LeaderAuth>, ReadError>> + Send {
+        Self::newer_leader_auth(self)
     }
 
     fn view(&self) -> Arc<View> {

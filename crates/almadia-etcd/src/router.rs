@@ -20,6 +20,7 @@ use crate::transport::activity::{InFlightRequests, WorkGuard, in_flight};
 use crate::transport::connection::ConnectionSettings;
 use crate::transport::connection_info::ServedProtocols;
 use crate::transport::connection_table::ConnectionTable;
+use crate::transport::deadline;
 use crate::transport::stream_limit::{StreamLimit, TenantStream};
 use crate::transport::wire::is_grpc;
 use almadia_member::Phase;
@@ -147,6 +148,13 @@ impl<B: Backend> ApiService<B> {
         }
     }
 
+    /// Gives the lock and campaign calls that [`ApiService::end_streams`] has ended time to delete their keys.
+    pub(crate) async fn drain_lock_waiters(&self) {
+        if let Some(shared) = self.state.shared.get() {
+            shared.lock_waiters.drain().await;
+        }
+    }
+
     /// Serves a request during startup: probes immediately, and other requests once the member has started.
     async fn answer_early(
         mut self,
@@ -157,7 +165,14 @@ impl<B: Backend> ApiService<B> {
         {
             return Ok(response);
         }
-        if timeout(START_MAX, self.started()).await.is_ok() {
+        let own_limit = deadline::timeout_of(request.headers())
+            .ok()
+            .flatten()
+            .filter(|limit| !limit.is_zero());
+        if timeout(own_limit.unwrap_or(START_MAX).min(START_MAX), self.started())
+            .await
+            .is_ok()
+        {
             return self.call(request).await;
         }
         Ok(startup::refuse(is_grpc(&request), &self.state.startup))
@@ -236,7 +251,7 @@ async fn answer<B: Backend>(
     observer: impl RequestObserver,
 ) -> Result<http::Response<Body>, Infallible> {
     let (method, uri, call) = begin(&shared, request);
-    let (call, slot) = match (call, method) {
+    let (call, slot, timeout) = match (call, method) {
         (Ok(admitted), _) => admitted,
         (Err(status), Some(method)) => return Ok(method.note(status.into_http(), ())),
         (Err(status), None) => return Ok(status.into_http()),
@@ -248,8 +263,15 @@ async fn answer<B: Backend>(
     let open = stream_connection.map(InFlightRequests::open);
     let unanswered = method.map(MethodMetrics::unanswered);
     let begun = Instant::now();
-    let answering =
+    let mut answering =
         route(&shared, uri.path(), call).unwrap_or_else(|status| Box::pin(ready(Some(status.into_http()))));
+    if let Some(timeout) = timeout {
+        answering = with_deadline(
+            answering,
+            begun + timeout,
+            method.is_some_and(MethodMetrics::is_stream),
+        );
+    }
     let (response, trace) = request_trace::followed(observer.observe(answering)).await;
     let mut response = response.unwrap_or_else(|| unserved(uri.path()).into_http());
     let Some((method, unanswered)) = method.zip(unanswered) else {
@@ -271,8 +293,26 @@ async fn answer<B: Backend>(
     Ok(method.note(response, (open, slot)))
 }
 
-/// A call, and its slot if it is a stream that needs one.
-type AdmittedCall = (Call, Option<TenantStream>);
+fn with_deadline(answering: ResponseFuture<'_>, deadline: Instant, is_stream: bool) -> ResponseFuture<'_> {
+    Box::pin(async move {
+        match deadline::run_until(deadline, answering).await {
+            Ok(response) if is_stream => Some(deadline::stream_until(deadline, response?)),
+            Ok(response) => response,
+            Err(status) => Some(status.into_http()),
+        }
+    })
+}
+
+/// Returns whether the request timeout ends calls of this frequent method, so that a later deadline needs no timer.
+fn ends_at_request_timeout(path: &str) -> bool {
+    matches!(
+        path.strip_prefix("/etcdserverpb.KV/"),
+        Some("Range" | "Put" | "Txn")
+    )
+}
+
+/// A call, its slot if it is a stream that needs one, and the timeout to enforce.
+type AdmittedCall = (Call, Option<TenantStream>, Option<Duration>);
 
 /// Counts and admits a request, and frees its headers.
 fn begin<B: Backend>(
@@ -289,7 +329,10 @@ fn begin<B: Backend>(
             true => shared.admit_stream(&call.caller())?,
             false => None,
         };
-        Ok((call, slot))
+        let timeout = deadline::timeout_of(&parts.headers)?.filter(|timeout| {
+            *timeout <= shared.config.request_timeout || !ends_at_request_timeout(parts.uri.path())
+        });
+        Ok((call, slot, timeout))
     });
     (method, parts.uri, call)
 }

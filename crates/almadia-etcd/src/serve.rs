@@ -193,10 +193,9 @@ async fn accept<B, I, IO, E>(
     edge.end_streams();
     stop.send_replace(true);
     drop(alive);
-    if tokio::time::timeout(config.request_timeout, all_gone.recv())
-        .await
-        .is_err()
-    {
+    let closed = tokio::time::timeout(config.request_timeout, all_gone.recv());
+    let (closed, ()) = tokio::join!(closed, edge.drain_lock_waiters());
+    if closed.is_err() {
         tracing::warn!("timed out waiting for client connections to close; continuing shutdown");
     }
 }

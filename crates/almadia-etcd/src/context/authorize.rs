@@ -6,7 +6,9 @@ use crate::error::ApiError;
 use crate::slow::{SlowLog, request_trace};
 use crate::usage::RecentRequests;
 use almadia_command::Actor;
-use almadia_member::access::{self, AuthorizedView, Credentials, Freshness, Permit, Requirement, ViewSource};
+use almadia_member::access::{
+    self, AuthorizedView, Credentials, Freshness, LeaderAuth, Permit, Requirement, ViewSource,
+};
 use almadia_store::{AuthRefusal, RequiredPermission, View};
 use bytes::Bytes;
 use std::pin::pin;
@@ -170,6 +172,10 @@ impl<B: Backend> ViewSource for TracedSource<'_, B> {
 
     async fn confirm_auth_state(&self) -> Result<(), ReadError> {
         request_trace::on_leader(self.0.backend.unchecked.confirm_auth_state()).await
+    }
+
+    async fn newer_leader_auth(&self) -> Result<Option<LeaderAuth>, ReadError> {
+        request_trace::on_leader(self.0.backend.unchecked.newer_leader_auth()).await
     }
 
     async fn recovered(&self) -> Result<(), ReadError> {

@@ -11,10 +11,10 @@ use crate::transport::client_connection::{ClientConnection, Principal};
 use crate::transport::connection_info::{CertificateName, RemoteAddress};
 use almadia_command::Actor;
 use almadia_member::ClientId;
-use almadia_store::{AuthRefusal, RequiredPermission, View};
+use almadia_store::{AuthRefusal, AuthTable, RequiredPermission, View};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tonic::body::Body;
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{Extensions, HeaderMap, HeaderName, Response};
@@ -30,6 +30,8 @@ pub(crate) struct Caller {
     certificate: Option<String>,
     pub(super) address: Option<SocketAddr>,
     connection: Option<ClientConnection>,
+    /// Present for a call that outlives its token. Holds the token's user from its first successful check.
+    established: Option<Arc<OnceLock<Actor>>>,
 }
 
 /// Implemented manually to keep tokens out of logs.
@@ -64,6 +66,7 @@ impl Caller {
             certificate: certificate.map(|name| name.0.clone()),
             address: address.or_else(|| connection?.address()),
             connection: connection.cloned(),
+            established: None,
         }
     }
 
@@ -107,13 +110,51 @@ impl<B: Backend> ServiceContext<B> {
             return Ok(None);
         }
         if let Some(token) = &caller.token {
-            return self.access.tokens.verify(auth, token, now_ms()).map(Some);
+            // An established call verifies its token too, because that extends the life of a simple token.
+            let verified = self.access.tokens.verify(auth, token, now_ms());
+            let first = caller.established.as_deref();
+            let established =
+                first.and_then(|first| self.established_actor(first, verified.as_ref().ok(), auth));
+            return established.map_or(verified, Ok).map(Some);
         }
         Ok(caller.certificate.as_ref().map(|name| Actor {
             user: name.clone(),
             auth_revision: auth.revision(),
             internal: false,
         }))
+    }
+
+    /// Lets a stream or a waiting call outlive its token. Its permissions are still checked at each use, and it does not
+    /// outlive the user's password or the token secret.
+    pub(crate) fn establish(&self, mut caller: Caller) -> Caller {
+        if caller.has_token() {
+            caller.established = Some(Arc::default());
+            // An invalid token is reported at its first use.
+            let _ = self.actor(&caller, &self.backend.unchecked.view());
+        }
+        caller
+    }
+
+    /// Records the `first` valid result of a token's check, and returns its user for as long as `auth` trusts it.
+    fn established_actor(
+        &self,
+        first: &OnceLock<Actor>,
+        verified: Option<&Actor>,
+        auth: &AuthTable,
+    ) -> Option<Actor> {
+        let auth_revision = auth.revision();
+        let first = match verified {
+            // An outdated JWT gives no access to keys, so it establishes nothing.
+            Some(actor) if actor.auth_revision == auth_revision => first.get_or_init(|| actor.clone()),
+            _ => first.get()?,
+        };
+        let is_trusted = first.auth_revision <= auth_revision
+            && auth.honours(&first.user, first.auth_revision)
+            && !self.access.tokens.is_distrusted(auth, first.auth_revision);
+        is_trusted.then(|| Actor {
+            auth_revision,
+            ..first.clone()
+        })
     }
 
     /// Returns the caller's principal in the current view. A caller with an invalid token has no user.

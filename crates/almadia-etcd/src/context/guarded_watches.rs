@@ -1,5 +1,6 @@
 //! Delivers watch events only while the caller may read the watched keys.
 
+use super::auth_changes::{AuthVersion, auth_version};
 use super::{Caller, ServiceContext};
 use crate::backend::Backend;
 use crate::error::ApiError;
@@ -7,6 +8,7 @@ use almadia_command::{Revision, Term};
 use almadia_member::access::Permit;
 use almadia_store::RequiredPermission;
 use almadia_store::watch::{Delivery, KeyRange, Watch, WatchNotification, WatchSlot, Watches};
+use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -17,8 +19,8 @@ pub(crate) struct GuardedWatches<B> {
     caller: Caller,
     watches: Watches,
     permits: BTreeMap<WatchSlot, (Permit, KeyRange)>,
-    /// The auth revision and enabled flag at the last check. Enabling auth does not change the revision.
-    checked_at: Option<(u64, bool)>,
+    checked_at: Option<AuthVersion>,
+    auth_changed: BoxFuture<'static, ()>,
 }
 
 /// The next message of a stream, after a check of its permissions.
@@ -43,6 +45,7 @@ impl<B: Backend> GuardedWatches<B> {
     pub(crate) fn new(shared: Arc<ServiceContext<B>>, caller: Caller) -> Self {
         Self {
             watches: shared.backend.unchecked.watches().watches(),
+            auth_changed: shared.auth_changed(),
             shared,
             caller,
             permits: BTreeMap::new(),
@@ -92,9 +95,29 @@ impl<B: Backend> GuardedWatches<B> {
         }))
     }
 
+    /// Polls for watchers that have lost their permission while they had no events.
+    pub(crate) fn poll_revoked(&mut self, context: &mut Context<'_>) -> Poll<CheckedDelivery> {
+        loop {
+            ready!(self.auth_changed.as_mut().poll(context));
+            self.auth_changed = self.shared.auth_changed();
+            let (revoked, term) = self.remove_revoked();
+            if !revoked.is_empty() {
+                return Poll::Ready(CheckedDelivery {
+                    revoked,
+                    delivery: None,
+                    term,
+                });
+            }
+        }
+    }
+
     /// Returns the next message, or an error as soon as any watcher is revoked.
     pub(crate) async fn next(&mut self) -> Result<WatchNotification, ApiError> {
-        let told = std::future::poll_fn(|context| self.watches.poll_next(context)).await;
+        let told = std::future::poll_fn(|context| match self.poll_revoked(context) {
+            Poll::Ready(checked) => Poll::Ready(Err(checked.revoked[0].1)),
+            Poll::Pending => self.watches.poll_next(context).map(Ok),
+        });
+        let told = told.await?;
         match self.remove_revoked().0.pop() {
             Some((_, error)) => Err(error),
             None => told.ok_or(ApiError::Stopped),
@@ -104,7 +127,7 @@ impl<B: Backend> GuardedWatches<B> {
     /// Removes watchers that lost permission. Call it after dequeuing events, so that the view is at least as recent.
     fn remove_revoked(&mut self) -> (Vec<(WatchSlot, ApiError)>, Term) {
         let view = self.shared.backend.unchecked.view();
-        let version = (view.auth().revision(), view.auth().is_enabled());
+        let version = auth_version(&view);
         let mut revoked = Vec::new();
         if self.checked_at.replace(version) != Some(version) {
             for (slot, (permit, range)) in &self.permits {

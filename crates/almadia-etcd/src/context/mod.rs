@@ -3,11 +3,13 @@
 //! The services depend on this module, which imports neither them nor the router. Only this module can access the
 //! backend without a permit, and it returns only authorized data.
 
+mod auth_changes;
 mod authorize;
 mod call;
 mod caller;
 mod guarded_backend;
 mod guarded_watches;
+mod lock_waiters;
 mod login;
 mod propose;
 mod reads;
@@ -18,6 +20,7 @@ pub(crate) use call::{Call, MethodResponse};
 pub(crate) use caller::Caller;
 pub(crate) use guarded_backend::GuardedBackend;
 pub(crate) use guarded_watches::{CheckedDelivery, GuardedWatches, need_to_watch};
+pub(crate) use lock_waiters::{CLEANUP_WAIT_MAX, LockWaiters};
 pub(crate) use propose::{WriteError, WriteResult};
 pub(crate) use reads::{ReadEstimate, ReadRequest};
 
@@ -41,8 +44,8 @@ use crate::usage::RecentRequests;
 use almadia_command::{LeaseId, Revision, Term};
 use almadia_store::View;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -57,6 +60,9 @@ pub(crate) struct ServiceContext<B> {
     faults: Option<Arc<dyn FaultSwitch>>,
     pub(crate) config: Config,
     pub(crate) access: LoginState,
+    /// Set when the first stream waits for a change of users or roles.
+    auth_versions: OnceLock<watch::Receiver<auth_changes::AuthVersion>>,
+    pub(crate) lock_waiters: LockWaiters,
     pub(crate) metrics: Arc<Metrics>,
     /// The shutdown signal, which terminates streams.
     pub(crate) stop: ShutdownSignal,
@@ -118,6 +124,8 @@ impl<B: Backend> ServiceContext<B> {
             lease_limit: LeaseLimit::new(config.limits.leases_max),
             config,
             access,
+            auth_versions: OnceLock::new(),
+            lock_waiters: LockWaiters::default(),
             metrics,
             stop: ShutdownSignal::default(),
             connections,

@@ -6,7 +6,8 @@ use crate::error::ApiError;
 use crate::messages::position::Position;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
-use almadia_command::{ClusterVersion, Command, Control, ControlKind, Entry, Kind};
+use crate::transport::client_connection::Principal;
+use almadia_command::{Actor, ClusterVersion, Command, Control, ControlKind, Entry, Kind};
 use almadia_member::access::Freshness;
 use almadia_member::{ClientId, SubmitError};
 use almadia_store::{AuthRefusal, CommandResponse, Refusal};
@@ -21,6 +22,9 @@ const ENTRY_OVERHEAD_BYTES: usize = 18;
 
 /// Maximum number of attempts to propose a command while the auth revision keeps changing.
 const TRIES_MAX: usize = 4;
+
+/// Maximum time for which [`ServiceContext::write_until_decided`] waits. The outcome is then unknown.
+const OUTCOME_WAIT_MAX: Duration = Duration::from_secs(3600);
 
 /// The fair queuing cost of rejecting a write, as an equivalent number of bytes sent.
 const REJECTION_TURN_BYTES: u64 = 64 * 1024;
@@ -69,9 +73,8 @@ impl WriteError {
         Self { error, cause }
     }
 
-    /// Returns whether a rate limit or an overload rejected the write.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.error == ApiError::TooManyRequests
+    pub(crate) fn api_error(&self) -> ApiError {
+        self.error
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -119,7 +122,26 @@ impl<B: Backend> ServiceContext<B> {
         kind: Kind,
         request_bytes: usize,
     ) -> impl Future<Output = Result<WriteResult, WriteError>> {
-        self.write_entry(caller, Command::from(kind).into(), request_bytes)
+        self.write_entry(caller, Command::from(kind).into(), request_bytes, false)
+    }
+
+    /// Like [`Self::write_keys`], but waits beyond the request timeout, for a caller that must learn the outcome.
+    pub(crate) async fn write_until_decided(
+        &self,
+        caller: &Caller,
+        kind: Kind,
+        request_bytes: usize,
+    ) -> Result<WriteResult, WriteError> {
+        self.write_entry(caller, Command::from(kind).into(), request_bytes, true)
+            .await
+    }
+
+    /// Proposes a command without a permission check. It may only remove what this member created for `principal`.
+    pub(crate) async fn clean_up(&self, principal: &Principal, kind: Kind) -> Result<(), WriteError> {
+        let mut entry = Entry::from(Command::from(kind)).with_author(principal.author.clone());
+        entry.command.actor = Some(Actor::internal());
+        let applied = self.decided(entry, principal.client, false).await?;
+        Ok(applied.outcome.result.map(drop).map_err(ApiError::from)?)
     }
 
     /// Proposes a control command, which requires the `root` role.
@@ -133,7 +155,9 @@ impl<B: Backend> ServiceContext<B> {
                 ClusterVersion::HISTORY
             )));
         }
-        Ok(self.write_entry(caller, Control::from(kind).into(), 0).await?)
+        Ok(self
+            .write_entry(caller, Control::from(kind).into(), 0, false)
+            .await?)
     }
 
     async fn confirmed_version(&self) -> Result<ClusterVersion, ApiError> {
@@ -157,6 +181,7 @@ impl<B: Backend> ServiceContext<B> {
         caller: &Caller,
         mut entry: Entry,
         request_bytes: usize,
+        outlasts_timeout: bool,
     ) -> Result<WriteResult, WriteError> {
         let (actor, has_quotas) = {
             let view = self.backend.unchecked.view();
@@ -192,7 +217,7 @@ impl<B: Backend> ServiceContext<B> {
             let principal = caller.principal(attempt.command.actor.as_ref());
             self.pacer.note_request(|| principal.client);
             let attempt = attempt.with_author(principal.author.clone());
-            let applied = self.decided(attempt, principal.client).await?;
+            let applied = self.decided(attempt, principal.client, outlasts_timeout).await?;
             if tries == 0 || !is_outdated(&applied) {
                 break applied;
             }
@@ -243,7 +268,20 @@ impl<B: Backend> ServiceContext<B> {
         Err(WriteError::of_prefix(ApiError::NoSpace, exceeded))
     }
 
-    async fn decided(&self, entry: Entry, client: ClientId) -> Result<AppliedCommand, SubmitError> {
+    async fn decided(
+        &self,
+        entry: Entry,
+        client: ClientId,
+        outlasts_timeout: bool,
+    ) -> Result<AppliedCommand, SubmitError> {
+        if outlasts_timeout {
+            return Box::pin(
+                self.backend
+                    .unchecked
+                    .submit_within(entry, client, OUTCOME_WAIT_MAX),
+            )
+            .await;
+        }
         let waits_for_space = matches!(&entry.command.kind, Some(Kind::Compact(compact)) if compact.physical);
         let proposed = pin!(self.backend.unchecked.submit(entry, client));
         if waits_for_space {

@@ -11,9 +11,11 @@ use crate::backend::Backend;
 use crate::context::{Caller, ServiceContext};
 use crate::transport::activity::Activity;
 use crate::transport::activity::in_flight;
+use crate::transport::deadline;
 use crate::transport::message_reader::{Encoding, MessageReader};
 use bytes::BytesMut;
 use std::sync::Arc;
+use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::codegen::http::{
     Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Version, header,
@@ -56,7 +58,7 @@ pub(super) async fn serve<B: Backend>(
         return errors::only_post();
     }
     let bytes_max = json_bytes_max(shared.config.message_bytes_max());
-    let headers = metadata(&parts.headers);
+    let mut headers = metadata(&parts.headers);
     let caller = Caller::of(&headers, &parts.extensions);
     let connection = in_flight(&parts.extensions).cloned();
     let reader = MessageReader::new(
@@ -69,12 +71,7 @@ pub(super) async fn serve<B: Backend>(
     let asked = Arc::clone(shared);
     let is_unauthenticated = Box::new(move || asked.is_unauthenticated(&caller));
     let objects = JsonObjectReader::new(reader, route, bytes_max, is_unauthenticated);
-    let call = if route.takes_stream {
-        stream_of(objects).await
-    } else {
-        single(objects, route).await
-    };
-    match call {
+    match receive(objects, route, &parts.headers, &mut headers).await {
         Ok(body) => {
             let connection = parts.extensions.get().cloned();
             let request = translate(parts.extensions, headers, body, route);
@@ -83,6 +80,32 @@ pub(super) async fn serve<B: Backend>(
         }
         Err(status) => refuse(route, &status),
     }
+}
+
+/// Reads a request within its `Grpc-Timeout`, and adds the remaining time to `metadata`. As in etcd, 0 is no timeout.
+async fn receive(
+    objects: JsonObjectReader,
+    route: &Route,
+    headers: &HeaderMap,
+    metadata: &mut HeaderMap,
+) -> Result<Body, Status> {
+    let body = async {
+        match route.takes_stream {
+            true => stream_of(objects).await,
+            false => single(objects, route).await,
+        }
+    };
+    let Some(timeout) = deadline::timeout_of(headers)?.filter(|timeout| !timeout.is_zero()) else {
+        return body.await;
+    };
+    let begun = Instant::now();
+    let body = deadline::run_until(begun + timeout, body).await?;
+    let left = format!("{}u", timeout.saturating_sub(begun.elapsed()).as_micros());
+    metadata.insert(
+        deadline::TIMEOUT,
+        left.parse().expect("digits and a letter are a header value"),
+    );
+    body
 }
 
 /// Returns the maximum JSON size for a message of `message_bytes_max`, allowing for base64 expansion.

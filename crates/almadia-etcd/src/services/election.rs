@@ -8,8 +8,8 @@ use crate::context::{Call, Caller, GuardedWatches, MethodResponse, ServiceContex
 use crate::error::ApiError;
 use crate::messages::encode::RangeReply;
 use crate::proto::{etcdserverpb, v3electionpb as pb};
-use crate::services::lock::queue::{LockQueue, QueuePosition, created_at, step, uncoded};
-use crate::slow::request_trace;
+use crate::services::lock::queue::{LockQueue, created_at, service_status, step};
+use crate::services::lock::waiter::{LockGrant, WaitRequest, acquire};
 use crate::transport::stream;
 use crate::transport::wire::ProstResponse;
 use almadia_command::{OperationKind, Put, Revision, Txn};
@@ -17,7 +17,7 @@ use almadia_store::watch::WatchNotification;
 use almadia_store::{CommandResponse, RangeResult, Record};
 use bytes::Bytes;
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
@@ -31,8 +31,14 @@ pub(crate) async fn serve<B: Backend>(
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
+    let wants_leader = call.wants_leader();
     let response = match method {
-        "Campaign" => call.unary(shared, campaign).await,
+        "Campaign" => {
+            call.unary(shared, |shared, caller, request| {
+                campaign(shared, caller, request, wants_leader)
+            })
+            .await
+        }
         "Proclaim" => call.unary(shared, proclaim).await,
         "Leader" => call.unary(shared, leader).await,
         "Resign" => call.unary(shared, resign).await,
@@ -42,69 +48,31 @@ pub(crate) async fn serve<B: Backend>(
     Some(response)
 }
 
-/// Waits until the caller's lease is the leader. If the caller cancels first, its key is deleted.
+/// Waits until the caller's lease is the leader. If the call ends otherwise, its key is deleted.
 async fn campaign<B: Backend>(
     shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::CampaignRequest,
+    wants_leader: bool,
 ) -> Result<MethodResponse<ProstResponse<pb::CampaignResponse>>, Status> {
-    request_trace::waits();
-    let queue = LockQueue::new(shared, caller, &request.name);
-    let (give, take) = oneshot::channel();
-    tokio::spawn(stand(queue, request, give));
-    let won = take
-        .await
-        .unwrap_or(Err(ApiError::Stopped.into()))
-        .map_err(uncoded)?;
-    Ok(MethodResponse::unlogged(ProstResponse(won)))
-}
-
-/// Runs the campaign. It outlives a cancelled call, because it must delete the key that it created.
-async fn stand<B: Backend>(
-    queue: LockQueue<B>,
-    request: pb::CampaignRequest,
-    mut give: oneshot::Sender<Result<pb::CampaignResponse, WriteError>>,
-) {
-    let place = match queue.enter(request.lease, &request.value).await {
-        Ok(place) => place,
-        Err(error) => return drop(give.send(Err(error))),
+    let wait = WaitRequest {
+        lease: request.lease,
+        value: Some(request.value),
+        // etcd reports success for a campaign even if its lease has ended meanwhile.
+        lost: ApiError::ElectionNotLeader,
+        wants_leader,
     };
-    let turn = win(&queue, &place, &request.value);
-    let won = tokio::select! {
-        won = turn => won,
-        () = give.closed() => Err(ApiError::TimedOut.into()),
-        never = queue.keep_session(&place) => match never {},
-    };
-    let won = won.map(|()| pb::CampaignResponse {
-        header: Some(place.header),
+    let LockGrant { position, entered } =
+        acquire(LockQueue::new(shared, caller, &request.name), wait).await?;
+    Ok(MethodResponse::unlogged(ProstResponse(pb::CampaignResponse {
+        header: Some(entered),
         leader: Some(pb::LeaderKey {
             name: request.name,
-            key: place.key.clone(),
-            rev: place.created,
-            lease: place.lease,
+            key: position.key,
+            rev: position.created,
+            lease: position.lease,
         }),
-    });
-    // As in etcd, the key is kept after an error, because the client will retry with the same lease.
-    if give.send(won).is_err() {
-        queue.give_up(&place).await;
-    }
-}
-
-async fn win<B: Backend>(
-    queue: &LockQueue<B>,
-    place: &QueuePosition,
-    value: &Bytes,
-) -> Result<(), WriteError> {
-    if place.found.as_ref().is_some_and(|found| found != value) {
-        set(queue, &place.key, place.created, place.lease, value).await?;
-    }
-    if place.is_first && place.made {
-        return Ok(());
-    }
-    queue.wait_for_turn(place.created).await?;
-    // etcd does not check again, and reports success for a campaign even if its lease has ended meanwhile.
-    queue.confirm(place, ApiError::ElectionNotLeader).await?;
-    Ok(())
+    })))
 }
 
 /// Updates a leader's value.
@@ -139,13 +107,15 @@ async fn proclaim<B: Backend>(
     caller: Caller,
     request: pb::ProclaimRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::ProclaimResponse>>, Status> {
-    let leader = request.leader.ok_or_else(|| uncoded(ApiError::LeaderMissing))?;
+    let leader = request
+        .leader
+        .ok_or_else(|| service_status(ApiError::LeaderMissing))?;
     let queue = LockQueue::new(shared, caller, &leader.name);
     let set = async {
         let lease = queue.session(leader.lease).await?;
         set(&queue, &leader.key, leader.rev, lease, &request.value).await
     };
-    let header = set.await.map_err(uncoded)?;
+    let header = set.await.map_err(service_status)?;
     Ok(MethodResponse::unlogged(ProstResponse(pb::ProclaimResponse {
         header: Some(header),
     })))
@@ -158,8 +128,8 @@ async fn leader<B: Backend>(
     request: pb::LeaderRequest,
 ) -> Result<MethodResponse<RangeReply>, Status> {
     let queue = LockQueue::new(shared, caller, &request.name);
-    let (first, header) = queue.first().await.map_err(uncoded)?;
-    let first = first.ok_or_else(|| uncoded(ApiError::ElectionNoLeader))?;
+    let (first, header) = queue.first().await.map_err(service_status)?;
+    let first = first.ok_or_else(|| service_status(ApiError::ElectionNoLeader))?;
     Ok(MethodResponse::unlogged(told(header, first)))
 }
 
@@ -169,9 +139,14 @@ async fn resign<B: Backend>(
     caller: Caller,
     request: pb::ResignRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::ResignResponse>>, Status> {
-    let leader = request.leader.ok_or_else(|| uncoded(ApiError::LeaderMissing))?;
+    let leader = request
+        .leader
+        .ok_or_else(|| service_status(ApiError::LeaderMissing))?;
     let queue = LockQueue::new(shared, caller, &leader.name);
-    let header = queue.leave(&leader.key, leader.rev).await.map_err(uncoded)?;
+    let header = queue
+        .leave(&leader.key, leader.rev)
+        .await
+        .map_err(service_status)?;
     Ok(MethodResponse::unlogged(ProstResponse(pb::ResignResponse {
         header: Some(header),
     })))
@@ -196,7 +171,7 @@ async fn observe<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Res
     let cut = shared.cut(wants_leader);
     tokio::spawn(async move {
         let end = tokio::select! {
-            Err(error) = observer.run() => uncoded(error),
+            Err(error) = observer.run() => service_status(error),
             error = cut => error.into(),
             () = give.closed() => return,
         };

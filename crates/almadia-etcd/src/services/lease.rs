@@ -342,7 +342,7 @@ impl From<LeaderRequestError> for ApiError {
 
 /// Renews leases on a stream; responds in the order of the requests.
 fn keep_alive<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
-    let caller = Arc::new(call.caller());
+    let caller = Arc::new(shared.establish(call.caller()));
     let wants_leader = call.wants_leader();
     if let Some(error) = shared.refuses_streams() {
         return Status::from(error).into_http();

@@ -9,6 +9,7 @@ pub mod coalesce;
 pub(crate) mod connection;
 pub(crate) mod connection_info;
 pub(crate) mod connection_table;
+pub(crate) mod deadline;
 pub(crate) mod fair_pool;
 mod half_close;
 mod idle_timer;

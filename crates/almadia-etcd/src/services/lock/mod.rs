@@ -5,21 +5,21 @@
 //! as a fencing token. A caller without a lease gets an implicit one, which is renewed only while the caller waits.
 
 pub(crate) mod queue;
+pub(crate) mod waiter;
 
 use crate::backend::Backend;
-use crate::context::{Call, Caller, MethodResponse, ServiceContext, WriteError};
+use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::v3lockpb as pb;
-use crate::slow::request_trace;
 use crate::transport::wire::ProstResponse;
 use almadia_command::{DeleteRange, Kind};
 use prost::Message;
-use queue::{LockQueue, uncoded};
+use queue::{LockQueue, service_status};
 use std::sync::Arc;
-use tokio::sync::oneshot;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
+use waiter::{WaitRequest, acquire};
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
@@ -27,61 +27,40 @@ pub(crate) async fn serve<B: Backend>(
     method: &str,
     call: Call,
 ) -> Option<Response<Body>> {
+    let wants_leader = call.wants_leader();
     let response = match method {
-        "Lock" => call.unary(shared, lock).await,
+        "Lock" => {
+            call.unary(shared, |shared, caller, request| {
+                lock(shared, caller, request, wants_leader)
+            })
+            .await
+        }
         "Unlock" => call.unary(shared, unlock).await,
         _ => return None,
     };
     Some(response)
 }
 
-/// Waits until the caller's lease holds the lock. If the caller cancels first, its key is deleted.
+/// Waits until the caller's lease holds the lock. If the call ends otherwise, its key is deleted.
 async fn lock<B: Backend>(
     shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::LockRequest,
+    wants_leader: bool,
 ) -> Result<MethodResponse<ProstResponse<pb::LockResponse>>, Status> {
-    request_trace::waits();
-    let queue = LockQueue::new(shared, caller, &request.name);
-    let (give, take) = oneshot::channel();
-    // In a task of its own, which outlives the caller, because it must delete the key that it has put.
-    tokio::spawn(acquire(queue, request.lease, give));
-    let locked = take
-        .await
-        .unwrap_or(Err(ApiError::Stopped.into()))
-        .map_err(uncoded)?;
-    Ok(MethodResponse::unlogged(ProstResponse(locked)))
-}
-
-async fn acquire<B: Backend>(
-    queue: LockQueue<B>,
-    lease: i64,
-    mut give: oneshot::Sender<Result<pb::LockResponse, WriteError>>,
-) {
-    let place = match queue.enter(lease, &[]).await {
-        Ok(place) => place,
-        Err(error) => return drop(give.send(Err(error))),
+    let wait = WaitRequest {
+        lease: request.lease,
+        value: None,
+        lost: ApiError::SessionExpired,
+        wants_leader,
     };
-    let turn = async {
-        if place.is_first {
-            return Ok(place.header);
-        }
-        queue.wait_for_turn(place.created).await?;
-        queue.confirm(&place, ApiError::SessionExpired).await
-    };
-    let header = tokio::select! {
-        header = turn => header,
-        () = give.closed() => Err(ApiError::TimedOut),
-        never = queue.keep_session(&place) => match never {},
-    };
-    let failed = header.is_err();
-    let locked = header.map(|header| pb::LockResponse {
-        header: Some(header),
-        key: place.key.clone(),
-    });
-    if give.send(locked.map_err(WriteError::from)).is_err() || failed {
-        queue.give_up(&place).await;
-    }
+    let position = acquire(LockQueue::new(shared, caller, &request.name), wait)
+        .await?
+        .position;
+    Ok(MethodResponse::unlogged(ProstResponse(pb::LockResponse {
+        header: Some(position.header),
+        key: position.key,
+    })))
 }
 
 /// Releases a lock. Succeeds even if the key does not exist.
@@ -96,7 +75,7 @@ async fn unlock<B: Backend>(
         ..DeleteRange::default()
     };
     let written = shared.write_keys(&caller, Kind::DeleteRange(delete), len).await;
-    let written = written.map_err(uncoded)?;
+    let written = written.map_err(service_status)?;
     let answer = ProstResponse(pb::UnlockResponse {
         header: Some(written.header),
     });

@@ -12,7 +12,7 @@ use almadia_command::{
     SortOrder, SortTarget, Txn,
 };
 use almadia_member::access::{AuthorizedView, Freshness, Permit};
-use almadia_store::watch::{KeyRange, Watch, WatchNotification};
+use almadia_store::watch::{KeyRange, Watch};
 use almadia_store::{CommandResponse, Record, RequiredPermission};
 use bytes::{Bytes, BytesMut};
 use std::convert::Infallible;
@@ -20,9 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
-/// Maximum number of retries (about one minute) to delete an abandoned key while the cluster is overloaded.
-const LEAVE_RETRIES_MAX: u32 = 600;
-const LEAVE_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Delay before a waiter reads the queue again while the cluster is unavailable or overloaded.
+const READ_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// TTL in seconds of the implicit lease for a caller that supplies none, as in etcd.
 const SESSION_TTL: i64 = 60;
@@ -36,32 +35,45 @@ const PARTS_BYTES: usize = 64;
 /// A caller's handle to the wait queue of one lock or election.
 pub(crate) struct LockQueue<B> {
     shared: Arc<ServiceContext<B>>,
-    caller: Caller,
+    pub(super) caller: Caller,
     /// The lock or election name with a trailing slash.
     prefix: Bytes,
 }
 
-/// A position in a queue, identified by a key and its create revision.
+/// A key in a queue, as a call has last seen it.
 pub(crate) struct QueuePosition {
     pub(crate) key: Bytes,
     pub(crate) lease: i64,
-    /// The key's create revision.
     pub(crate) created: i64,
-    /// Whether this call created the key. Otherwise the same lease was already queued.
-    pub(crate) made: bool,
+    pub(super) modified: i64,
+    pub(super) value: Bytes,
+    /// Whether this call has written the key's current version.
+    pub(super) is_own: bool,
     /// Whether the key is the oldest in the queue.
-    pub(crate) is_first: bool,
-    /// The key's previous value, if it existed.
-    pub(crate) found: Option<Bytes>,
-    /// The response header of the write.
-    pub(crate) header: pb::ResponseHeader,
-    /// Whether the lease was created for this call, because the caller had none.
-    has_own_session: bool,
+    pub(super) is_first: bool,
+    pub(super) header: pb::ResponseHeader,
 }
 
-/// Converts an error to a status with the code `Unknown`, as the Lock and Election services do.
-pub(crate) fn uncoded(error: impl Into<WriteError>) -> Status {
-    Status::new(Code::Unknown, error.into().text())
+/// Converts an error of the Lock or Election service. Its code is `Unknown` as in etcd, unless clients should retry.
+pub(crate) fn service_status(error: impl Into<WriteError>) -> Status {
+    let status = Status::from(error.into());
+    match status.code() {
+        Code::Unavailable => status,
+        _ => Status::unknown(status.message()),
+    }
+}
+
+/// Builds a transaction that deletes the key of `compare` if the comparison holds.
+pub(super) fn delete_if(compare: Compare) -> Txn {
+    let delete = DeleteRange {
+        key: compare.key.clone(),
+        ..DeleteRange::default()
+    };
+    Txn {
+        compares: vec![compare],
+        success: vec![step(OperationKind::DeleteRange(delete))],
+        failure: Vec::new(),
+    }
 }
 
 /// Builds a compare on a key's create revision; 0 matches a missing key.
@@ -85,38 +97,36 @@ impl<B: Backend> LockQueue<B> {
         prefix.extend_from_slice(b"/");
         Self {
             shared: Arc::clone(shared),
-            caller,
+            caller: shared.establish(caller),
             prefix: prefix.freeze(),
         }
     }
 
-    /// Enqueues a lease, or returns its existing position. A `lease` of 0 creates a new one.
-    pub(crate) async fn enter(&self, lease: i64, value: &[u8]) -> Result<QueuePosition, WriteError> {
-        let has_own_session = lease == 0;
-        let lease = self.session(lease).await?;
-        let key = self.key(lease);
-        let put = Put {
+    /// Enqueues a lease. An existing key keeps its position, and is written again only with `overwrites`. This waits for
+    /// the outcome beyond the request timeout.
+    pub(super) async fn enter(
+        &self,
+        lease: i64,
+        value: Bytes,
+        overwrites: bool,
+    ) -> Result<QueuePosition, WriteError> {
+        let (key, bytes) = (self.key(lease), self.request_bytes(value.len()));
+        let put = step(OperationKind::Put(Put {
             key: key.clone(),
-            value: Bytes::copy_from_slice(value),
+            value,
             lease,
             ..Put::default()
-        };
-        let get = Range {
-            key: key.clone(),
-            ..Range::default()
-        };
+        }));
+        let reads = [single(&key), self.first_created()].map(|range| step(OperationKind::Range(range)));
         let txn = Txn {
-            compares: vec![created_at(&key, 0)],
-            success: vec![
-                step(OperationKind::Put(put)),
-                step(OperationKind::Range(self.first_created())),
-            ],
-            failure: vec![
-                step(OperationKind::Range(get)),
-                step(OperationKind::Range(self.first_created())),
-            ],
+            compares: Vec::from_iter((!overwrites).then(|| created_at(&key, 0))),
+            success: [put].into_iter().chain(reads.clone()).collect(),
+            failure: reads.into(),
         };
-        let written = self.write(txn, value.len()).await?;
+        let written = self
+            .shared
+            .write_until_decided(&self.caller, Kind::Txn(txn), bytes)
+            .await?;
         let CommandResponse::Txn(mut answer) = written.answer else {
             unreachable!("a transaction was answered with {:?}", written.answer);
         };
@@ -124,32 +134,26 @@ impl<B: Backend> LockQueue<B> {
             Some(CommandResponse::Range(mut range)) => range.records.pop(),
             _ => None,
         };
-        let (owner, own) = (shown(), shown());
-        let created = own
-            .as_ref()
-            .map_or(written.header.revision, |own| own.create_revision().0);
+        let (first, own) = shown().zip(shown()).expect("the key exists in both branches");
         Ok(QueuePosition {
             key,
             lease,
-            created,
-            made: own.is_none(),
-            is_first: owner.is_none_or(|owner| owner.create_revision().0 == created),
-            found: own.map(|own| Bytes::copy_from_slice(own.value())),
+            created: own.create_revision().0,
+            modified: own.mod_revision().0,
+            value: Bytes::copy_from_slice(own.value()),
+            is_own: answer.succeeded,
+            is_first: first.create_revision() == own.create_revision(),
             header: written.header,
-            has_own_session,
         })
     }
 
-    /// Renews the implicit lease for as long as this future is polled. After the response, the lease expires within its
-    /// TTL, as in etcd. Leases supplied by the caller are not renewed.
-    pub(crate) async fn keep_session(&self, place: &QueuePosition) -> Infallible {
-        if !place.has_own_session {
-            return std::future::pending().await;
-        }
+    /// Renews an implicit lease for as long as this future is polled. After the response, the lease expires within its
+    /// TTL, as in etcd.
+    pub(super) async fn keep_session(&self, lease: i64) -> Infallible {
         loop {
             tokio::time::sleep(SESSION_RENEWED).await;
-            // A failure leaves time for two more attempts. An expired lease is detected at the head of the queue.
-            let kept = self.shared.renew(&self.caller, place.lease).await;
+            // A failure leaves time for two more attempts.
+            let kept = self.shared.renew(&self.caller, lease).await;
             if let Err(error) = kept {
                 tracing::debug!(
                     ?error,
@@ -175,80 +179,87 @@ impl<B: Backend> LockQueue<B> {
         }
     }
 
-    /// Waits until all keys created before `created` are deleted.
-    pub(crate) async fn wait_for_turn(&self, created: i64) -> Result<(), ApiError> {
-        let before = Range {
-            sort_order: SortOrder::Descend as i32,
-            max_create_revision: created - 1,
-            ..self.first_created()
-        };
-        // A filter of 0 would filter nothing; nothing was ever created at revision 0.
-        while created > 1
-            && let (Some(last), header) = self.find(&before).await?
-        {
-            self.deletion(last.key(), Revision(header.revision)).await?;
+    /// Waits until a linearizable read shows the key as the oldest, even through an outage. Fails with `lost` if the key
+    /// is deleted first.
+    pub(super) async fn wait_for_turn(
+        &self,
+        position: &mut QueuePosition,
+        lost: ApiError,
+    ) -> Result<(), ApiError> {
+        loop {
+            let auth_changed = self.shared.auth_changed();
+            match self.refresh(position, lost).await {
+                Ok(None) => return Ok(()),
+                Ok(Some(mut deletions)) => tokio::select! {
+                    deleted = deletions.next() => drop(deleted?),
+                    () = auth_changed => {}
+                },
+                Err(ApiError::NoLeader | ApiError::TimedOut | ApiError::TooManyRequests) => {
+                    tokio::time::sleep(READ_RETRY_DELAY).await;
+                }
+                Err(error) => return Err(error),
+            }
         }
-        Ok(())
     }
 
-    /// Confirms with a linearizable read that the key still has its create revision, and returns the header.
-    pub(crate) async fn confirm(
+    /// Updates `position`. Unless it is the first, returns a watch for the deletion of its key or its predecessor.
+    async fn refresh(
         &self,
-        place: &QueuePosition,
+        position: &mut QueuePosition,
         lost: ApiError,
-    ) -> Result<pb::ResponseHeader, ApiError> {
-        let get = Range {
-            key: place.key.clone(),
-            ..Range::default()
+    ) -> Result<Option<GuardedWatches<B>>, ApiError> {
+        let view = self.view(Freshness::Linearizable).await?;
+        let (key, range_end) = (&position.key[..], &[][..]);
+        view.permits(
+            view.permit().actor(),
+            RequiredPermission::Write { key, range_end },
+        )?;
+        let own = view.range(&single(&position.key))?.records.pop();
+        let own = own
+            .filter(|own| own.create_revision().0 == position.created)
+            .ok_or(lost)?;
+        position.is_own &= own.mod_revision().0 == position.modified;
+        position.header = self.shared.read_header(&view);
+        let before = Range {
+            sort_order: SortOrder::Descend as i32,
+            max_create_revision: position.created - 1,
+            ..self.first_created()
         };
-        match self.find(&get).await? {
-            (Some(own), header) if own.create_revision().0 == place.created => Ok(header),
-            _ => Err(lost),
+        let Some(predecessor) = view.range(&before)?.records.pop() else {
+            position.is_first = true;
+            return Ok(None);
+        };
+        let mut watches = GuardedWatches::new(self.shared.clone(), self.caller.clone());
+        for key in [key, predecessor.key()] {
+            let watch = Watch {
+                range: KeyRange::new(key, &[]),
+                from: Some(Revision(view.revision().0 + 1)),
+                puts: false,
+                deletes: true,
+                prev: false,
+            };
+            watches.add(view.permit().clone(), watch)?;
         }
+        Ok(Some(watches))
     }
 
     /// Returns the oldest key, by a linearizable read.
     pub(crate) async fn first(&self) -> Result<(Option<Record>, pb::ResponseHeader), ApiError> {
-        self.find(&self.first_created()).await
-    }
-
-    /// Leaves the queue if this call entered it. On failure, the key is deleted when the lease expires.
-    pub(crate) async fn give_up(&self, place: &QueuePosition) {
-        if place.made {
-            let mut left = self.leave(&place.key, place.created).await;
-            // The client may keep its lease alive, so a rate limit or an overload must not leave the key in the queue.
-            for _ in 0..LEAVE_RETRIES_MAX {
-                if !left.as_ref().is_err_and(WriteError::is_busy) {
-                    break;
-                }
-                tokio::time::sleep(LEAVE_RETRY_DELAY).await;
-                left = self.leave(&place.key, place.created).await;
-            }
-            if let Err(error) = left {
-                tracing::debug!(
-                    ?error,
-                    "failed to delete the lock or election key of a disconnected client; the key remains until its lease expires"
-                );
-            }
-        }
+        let view = self.view(Freshness::Linearizable).await?;
+        let mut found = view.range(&self.first_created())?;
+        Ok((found.records.pop(), self.shared.read_header(&view)))
     }
 
     /// Deletes a key if it still has this create revision.
     pub(crate) async fn leave(&self, key: &Bytes, created: i64) -> Result<pb::ResponseHeader, WriteError> {
-        let delete = DeleteRange {
-            key: key.clone(),
-            ..DeleteRange::default()
-        };
-        let txn = Txn {
-            compares: vec![created_at(key, created)],
-            success: vec![step(OperationKind::DeleteRange(delete))],
-            failure: Vec::new(),
-        };
-        Ok(self.write(txn, key.len()).await?.header)
+        Ok(self
+            .write(delete_if(created_at(key, created)), key.len())
+            .await?
+            .header)
     }
 
     pub(crate) async fn write(&self, txn: Txn, value_bytes: usize) -> Result<WriteResult, WriteError> {
-        let bytes = 4 * (self.prefix.len() + PARTS_BYTES) + value_bytes;
+        let bytes = self.request_bytes(value_bytes);
         self.shared.write_keys(&self.caller, Kind::Txn(txn), bytes).await
     }
 
@@ -276,7 +287,7 @@ impl<B: Backend> LockQueue<B> {
         Ok(watches)
     }
 
-    /// Checks that the caller's token is still valid, and that the caller may read the queue.
+    /// Checks that the caller may still read the queue.
     pub(crate) async fn read_permit(&self) -> Result<Permit, ApiError> {
         Ok(self.view(Freshness::Local).await?.into_permit())
     }
@@ -293,27 +304,8 @@ impl<B: Backend> LockQueue<B> {
         self.shared.authorize(&self.caller, freshness, need).await
     }
 
-    /// Reads one record of `range`. Returns a header instead of the view, because callers may wait indefinitely.
-    async fn find(&self, range: &Range) -> Result<(Option<Record>, pb::ResponseHeader), ApiError> {
-        let view = self.view(Freshness::Linearizable).await?;
-        let mut found = view.range(range)?;
-        Ok((found.records.pop(), self.shared.read_header(&view)))
-    }
-
-    /// Returns when a key was deleted after `after`, or when the watch is compacted and the key must be read again.
-    async fn deletion(&self, key: &[u8], after: Revision) -> Result<(), ApiError> {
-        let mut watches = self.follow(Some(key), after, false, true).await?;
-        let mut cut = self.shared.cut(false);
-        loop {
-            let told = tokio::select! {
-                told = watches.next() => told?,
-                error = &mut cut => return Err(error),
-            };
-            match told {
-                WatchNotification::Reached { .. } => {}
-                WatchNotification::Events { .. } | WatchNotification::Compacted { .. } => return Ok(()),
-            }
-        }
+    fn request_bytes(&self, value_bytes: usize) -> usize {
+        4 * (self.prefix.len() + PARTS_BYTES) + value_bytes
     }
 
     /// Returns the key for a lease. The ID is formatted as in Go: a sign, then the hexadecimal magnitude.
@@ -341,5 +333,12 @@ impl<B: Backend> LockQueue<B> {
             limit: 1,
             ..Range::default()
         }
+    }
+}
+
+fn single(key: &Bytes) -> Range {
+    Range {
+        key: key.clone(),
+        ..Range::default()
     }
 }

@@ -184,6 +184,8 @@ impl<B: Backend> WatchSession<B> {
             && ticker.poll_tick(context).is_ready()
         {
             self.tick();
+        } else if let Poll::Ready(revoked) = self.watches.poll_revoked(context) {
+            self.deliver(revoked);
         } else {
             return Ok(());
         }

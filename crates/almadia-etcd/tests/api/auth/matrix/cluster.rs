@@ -44,16 +44,7 @@ impl Cluster {
         cluster
             .change(AuthChangeKind::RoleAdd(RoleName { name: "x".into() }))
             .await;
-        let permission = Some(Permission {
-            kind: 2,
-            key: "x".into(),
-            range_end: Bytes::new(),
-        });
-        let grant = RoleGrantPermission {
-            role: "x".into(),
-            permission,
-        };
-        cluster.change(AuthChangeKind::RoleGrantPermission(grant)).await;
+        cluster.permit_ann("x", "").await;
         for (user, role) in [("root", "root"), ("eve", "root"), ("ann", "x")] {
             let add = UserAdd {
                 name: user.into(),
@@ -72,6 +63,20 @@ impl Cluster {
             .await;
         cluster.put("a", 1).await;
         cluster
+    }
+
+    /// Lets `ann` read and write a range.
+    pub async fn permit_ann(&self, key: &'static str, range_end: &'static str) {
+        let permission = Some(Permission {
+            kind: 2,
+            key: key.into(),
+            range_end: range_end.into(),
+        });
+        let grant = RoleGrantPermission {
+            role: "x".into(),
+            permission,
+        };
+        self.change(AuthChangeKind::RoleGrantPermission(grant)).await;
     }
 
     pub async fn enable(&self) -> Tokens {
@@ -134,7 +139,7 @@ impl Cluster {
     }
 
     /// Applies a command, and waits until all connected followers have applied it.
-    async fn apply(&self, kind: Kind) {
+    pub async fn apply(&self, kind: Kind) {
         let command = Command {
             kind: Some(kind),
             actor: Some(Actor::internal()),

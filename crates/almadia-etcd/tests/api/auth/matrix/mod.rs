@@ -1,6 +1,8 @@
 //! Tries every route as anonymous, ordinary and revoked users, on members in every state.
 
 mod cluster;
+mod endings;
+mod lagging;
 mod routes;
 mod streams;
 mod transport;
