@@ -75,6 +75,11 @@ impl EventCursor {
         self.next
     }
 
+    /// Returns the last revision that the cursor covers.
+    pub fn last_revision(&self) -> Revision {
+        self.last
+    }
+
     /// Whether every event has been consumed.
     pub fn is_finished(&self) -> bool {
         self.next >= end_of(self.last)
@@ -88,8 +93,22 @@ impl EventCursor {
     pub fn measure(
         &mut self,
         from: Position,
+        accept: impl FnMut(EventSize) -> bool,
+    ) -> Result<Option<Position>, Refusal> {
+        self.measure_until(from, self.last, accept)
+    }
+
+    /// Like [`EventCursor::measure`], for the events up to revision `last`.
+    ///
+    /// # Errors
+    /// See [`EventCursor::current`].
+    pub fn measure_until(
+        &mut self,
+        from: Position,
+        last: Revision,
         mut accept: impl FnMut(EventSize) -> bool,
     ) -> Result<Option<Position>, Refusal> {
+        let last = last.min(self.last);
         self.unpark();
         let slice;
         let (events, end) = match &self.buffer {
@@ -101,14 +120,16 @@ impl EventCursor {
             }
             _ => {
                 let view = self.view_from(from)?;
-                slice = history::read_part(&view, &self.selection, from, self.last, false)?;
+                slice = history::read_part(&view, &self.selection, from, last, false)?;
                 (&slice.events[..], slice.end)
             }
         };
         let has_prev = self.selection.wishes.prev;
-        let rejected = events.iter().find(|event| !accept(event.size(has_prev)));
+        let rejected = events
+            .iter()
+            .find(|event| event.record.mod_revision() > last || !accept(event.size(has_prev)));
         let next = rejected.map_or(end, |event| event.record.position());
-        Ok((next < end_of(self.last)).then_some(next))
+        Ok((next < end_of(last)).then_some(next))
     }
 
     /// Peeks at the next event, reading at most one slice. Returns `None` if the slice is empty or the cursor is done.
@@ -133,7 +154,22 @@ impl EventCursor {
 
     /// Consumes the event that [`EventCursor::current`] returned.
     pub fn advance(&mut self) {
-        self.at += 1;
+        self.advance_by(1);
+    }
+
+    /// Returns the unconsumed events that [`EventCursor::current`] has loaded, and the revision up to which they are
+    /// complete.
+    pub fn buffered(&self) -> (&[Event], Revision) {
+        let (events, (incomplete, _)) = match &self.buffer {
+            EventBuffer::Held(event_batch) => (&event_batch.events[self.at..], self.buffer_end),
+            EventBuffer::Empty | EventBuffer::Parked(_) => (&[][..], self.next),
+        };
+        (events, Revision(incomplete.0 - 1))
+    }
+
+    /// Consumes the first `count` events that [`EventCursor::buffered`] returned.
+    pub fn advance_by(&mut self, count: usize) {
+        self.at += count;
         self.settle();
     }
 

@@ -64,6 +64,7 @@ impl<B: Backend> WatchBody<B> {
             }
             match self.session.poll_reply(context)? {
                 Poll::Ready(OutgoingReply::Whole(reply)) => reply.put_message(frame)?,
+                Poll::Ready(OutgoingReply::Events(responses, events)) => responses.put(&events, frame),
                 Poll::Ready(OutgoingReply::Large(large)) => self.large = Some(large),
                 Poll::Pending => return Ok(()),
             }

@@ -3,16 +3,17 @@
 //! gRPC sends a message's length first, so the events are measured before they are written. Neither pass holds more
 //! than one slice of events.
 
-use super::reply::{self, WatchReply};
+use super::reply;
+use super::revisions::EventResponses;
 use crate::error::ApiError;
-use almadia_store::watch::EventCursor;
+use almadia_command::Revision;
+use almadia_store::watch::{Event, EventCursor};
 use almadia_store::{Position, Refusal};
 use tonic::Status;
 
-/// The events for one watch: one message, or several fragments.
+/// The events for one watch: one or more responses, each of which may have several fragments.
 pub(super) struct LargeReply {
-    /// The fields other than the events.
-    head: WatchReply,
+    responses: EventResponses,
     events: Box<EventCursor>,
     /// Fragment size limit, if the client requested fragments. As in etcd, a single event may exceed it.
     fragment_bytes_max: Option<usize>,
@@ -20,6 +21,8 @@ pub(super) struct LargeReply {
 }
 
 enum EncodeState {
+    /// Before the next message.
+    Starting,
     /// Computing the size of the next message: `count` events totalling `bytes` so far, resuming at `from`.
     Measuring {
         from: Position,
@@ -40,10 +43,14 @@ pub(super) enum WriteProgress {
 }
 
 impl LargeReply {
-    pub(super) fn new(head: WatchReply, events: Box<EventCursor>, fragment_bytes_max: Option<usize>) -> Self {
+    pub(super) fn new(
+        responses: EventResponses,
+        events: Box<EventCursor>,
+        fragment_bytes_max: Option<usize>,
+    ) -> Self {
         Self {
-            state: EncodeState::measuring(&events),
-            head,
+            state: EncodeState::Starting,
+            responses,
             events,
             fragment_bytes_max,
         }
@@ -67,22 +74,29 @@ impl LargeReply {
     ) -> Result<WriteProgress, Status> {
         while frame.len() < frame_bytes {
             match self.state {
+                EncodeState::Starting if self.events.is_finished() => return Ok(WriteProgress::Finished),
+                EncodeState::Starting => {
+                    if !self.start(frame, frame_bytes, &note_events)? {
+                        return Ok(WriteProgress::Paused);
+                    }
+                }
                 EncodeState::Measuring { from, bytes, count } => match self.measure(from, bytes, count)? {
                     None => return Ok(WriteProgress::Paused),
-                    Some((_, 0)) => return Ok(WriteProgress::Finished),
+                    // The history no longer has the event with which the message began.
+                    Some((_, 0)) => return Err(interrupted(Refusal::Corrupt)),
                     Some((bytes, count)) => {
-                        note_events(self.head.watch_id, count, bytes);
-                        self.head.put_prefix_and_head(bytes, frame)?;
+                        note_events(self.responses.head.watch_id, count, bytes);
+                        self.responses.head.put_prefix_and_head(bytes, frame)?;
                         self.state = EncodeState::Writing {
                             left: bytes,
                             offset: 0,
                         };
                     }
                 },
-                EncodeState::Writing { left: 0, .. } if !self.head.fragment => {
+                EncodeState::Writing { left: 0, .. } if self.is_last_message() => {
                     return Ok(WriteProgress::Finished);
                 }
-                EncodeState::Writing { left: 0, .. } => self.state = EncodeState::measuring(&self.events),
+                EncodeState::Writing { left: 0, .. } => self.state = EncodeState::Starting,
                 EncodeState::Writing { left, offset } => {
                     let room = frame_bytes - frame.len();
                     frame.reserve_exact(room.min(left));
@@ -92,12 +106,17 @@ impl LargeReply {
                             false => Ok(WriteProgress::Paused),
                         };
                     };
-                    let rest = reply::event_field_len(event.size(self.head.with_prev)) - offset;
+                    let rest = reply::event_field_len(event.size(self.responses.head.with_prev)) - offset;
                     // A snapshot that repairs a diverged member may have changed the history since it was measured.
                     let left = left
                         .checked_sub(rest.min(room))
                         .ok_or_else(|| interrupted(Refusal::Corrupt))?;
-                    reply::put_event_part(event, self.head.with_prev, offset..offset + rest.min(room), frame);
+                    reply::put_event_part(
+                        event,
+                        self.responses.head.with_prev,
+                        offset..offset + rest.min(room),
+                        frame,
+                    );
                     let offset = if rest <= room {
                         self.events.advance();
                         0
@@ -111,6 +130,48 @@ impl LargeReply {
         Ok(WriteProgress::Paused)
     }
 
+    /// Writes the responses that fit into the frame, or else begins to measure the next one. Returns false if a slice
+    /// of the history had no events.
+    fn start(
+        &mut self,
+        frame: &mut Vec<u8>,
+        frame_bytes: usize,
+        note_events: impl Fn(i64, u64, usize),
+    ) -> Result<bool, Status> {
+        let Some(first) = self.events.current().map_err(interrupted)? else {
+            return Ok(false);
+        };
+        self.responses.head.header.revision = self.responses.revision_of(first).get();
+        let (buffered, complete) = self.events.buffered();
+        let fitting = self
+            .responses
+            .fitting(buffered, complete, frame_bytes - frame.len());
+        if fitting.is_empty() {
+            self.state = EncodeState::Measuring {
+                from: self.events.position(),
+                bytes: 0,
+                count: 0,
+            };
+        } else {
+            note_events(
+                self.responses.head.watch_id,
+                fitting.len() as u64,
+                fitting.iter().map(Event::bytes).sum(),
+            );
+            if fitting.len() < buffered.len() {
+                frame.reserve_exact(frame_bytes - frame.len());
+            }
+            self.responses.put(fitting, frame);
+            self.events.advance_by(fitting.len());
+        }
+        Ok(true)
+    }
+
+    fn is_last_message(&self) -> bool {
+        let head = &self.responses.head;
+        !head.fragment && Revision(head.header.revision) >= self.events.last_revision()
+    }
+
     /// Measures the next slice of events. Returns the next message's event size and count once they are known.
     fn measure(
         &mut self,
@@ -118,12 +179,13 @@ impl LargeReply {
         mut bytes: usize,
         mut count: u64,
     ) -> Result<Option<(usize, u64)>, Status> {
-        self.head.fragment = true;
-        let bytes_max = self
-            .fragment_bytes_max
-            .map_or(usize::MAX, |max| max.saturating_sub(self.head.head_len()));
+        self.responses.head.fragment = true;
+        let bytes_max = self.fragment_bytes_max.map_or(usize::MAX, |max| {
+            max.saturating_sub(self.responses.head.head_len())
+        });
         let mut is_full = false;
-        let next = self.events.measure(from, |size| {
+        let last = Revision(self.responses.head.header.revision);
+        let next = self.events.measure_until(from, last, |size| {
             let len = reply::event_field_len(size);
             is_full = count > 0 && bytes + len >= bytes_max;
             if !is_full {
@@ -135,18 +197,8 @@ impl LargeReply {
             self.state = EncodeState::Measuring { from, bytes, count };
             return Ok(None);
         }
-        self.head.fragment = is_full;
+        self.responses.head.fragment = is_full;
         Ok(Some((bytes, count)))
-    }
-}
-
-impl EncodeState {
-    fn measuring(events: &EventCursor) -> Self {
-        Self::Measuring {
-            from: events.position(),
-            bytes: 0,
-            count: 0,
-        }
     }
 }
 

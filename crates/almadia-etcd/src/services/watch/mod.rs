@@ -7,6 +7,7 @@
 mod body;
 mod large_reply;
 mod reply;
+mod revisions;
 mod session;
 mod ticker;
 

@@ -7,13 +7,14 @@ use crate::messages::encode::{
 };
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::transport::wire::PREFIX_BYTES;
-use almadia_store::watch::{Event, EventSize, Events};
+use almadia_store::watch::{Event, EventSize};
 use bytes::BufMut;
+use prost::encoding::WireType::{self, LengthDelimited, Varint};
 use std::ops::Range;
 use tonic::Status;
 
 /// Field numbers of `etcdserverpb.WatchResponse`; the header is field 1.
-const WATCH_ID: u32 = 2;
+pub(super) const WATCH_ID: u32 = 2;
 const CREATED: u32 = 3;
 const CANCELED: u32 = 4;
 const COMPACT_REVISION: u32 = 5;
@@ -30,7 +31,7 @@ const DELETE: i64 = 1;
 /// Upper bound on the size of the tags and lengths that precede an event's record.
 const RECORD_HEAD_BYTES_MAX: usize = 32;
 
-/// A `WatchResponse` before encoding.
+/// A `WatchResponse` without its events.
 #[derive(Debug, Default)]
 pub(crate) struct WatchReply {
     pub(crate) header: ResponseHeader,
@@ -40,23 +41,15 @@ pub(crate) struct WatchReply {
     pub(crate) compact_revision: i64,
     pub(crate) cancel_reason: String,
     pub(crate) fragment: bool,
-    pub(crate) events: Option<Events>,
     /// Whether events include the previous key-value pair.
     pub(crate) with_prev: bool,
 }
 
 impl WatchReply {
-    /// Writes the whole gRPC message.
+    /// Writes a gRPC message without events.
     pub(super) fn put_message(&self, into: &mut Vec<u8>) -> Result<(), Status> {
-        let events = self.events.as_deref().unwrap_or_default();
-        let sizes = events.iter().map(|event| event.size(self.with_prev));
-        let events_len = sizes.map(event_field_len).sum();
-        into.reserve(PREFIX_BYTES + self.head_len() + events_len);
-        self.put_prefix_and_head(events_len, into)?;
-        for event in events {
-            put_event(event, self.with_prev, into);
-        }
-        Ok(())
+        into.reserve(PREFIX_BYTES + self.head_len());
+        self.put_prefix_and_head(0, into)
     }
 
     /// Writes everything before the events, which will take `events_len` bytes.
@@ -136,12 +129,26 @@ fn event_len(size: EventSize) -> usize {
 
 /// Writes the tags, lengths and event type that precede an event's record.
 fn put_event_head(size: EventSize, into: &mut Vec<u8>) {
-    put_message(EVENTS, event_len(size), into);
-    put_number(TYPE, event_type(size), into);
-    put_message(KV, size.record_bytes, into);
+    push_field(EVENTS, LengthDelimited, event_len(size) as u64, into);
+    push_field(TYPE, Varint, event_type(size) as u64, into);
+    push_field(KV, LengthDelimited, size.record_bytes as u64, into);
 }
 
-fn put_event(event: &Event, with_prev: bool, into: &mut Vec<u8>) {
+/// Writes a one-byte tag and a number or length, unless that is 0. It runs several times for each event and watcher.
+#[inline]
+pub(super) fn push_field(field: u32, wire_type: WireType, mut value: u64, into: &mut Vec<u8>) {
+    if value == 0 {
+        return;
+    }
+    into.push((field << 3) as u8 | wire_type as u8);
+    while value >= 0x80 {
+        into.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    into.push(value as u8);
+}
+
+pub(super) fn put_event(event: &Event, with_prev: bool, into: &mut Vec<u8>) {
     put_event_head(event.size(with_prev), into);
     into.put_slice(event.record.encoded());
     if let Some(prev) = event.prev.as_ref().filter(|_| with_prev) {

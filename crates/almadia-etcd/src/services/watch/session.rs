@@ -2,6 +2,7 @@
 
 use super::large_reply::LargeReply;
 use super::reply::WatchReply;
+use super::revisions::EventResponses;
 use super::ticker::Ticker;
 use super::{DUPLICATE_ID, range_of, refusal_text, watch_of};
 use crate::backend::Backend;
@@ -15,7 +16,7 @@ use crate::transport::wake_flag::WakeFlag;
 use crate::usage::RequestKind;
 use almadia_command::{Revision, Term};
 use almadia_member::access::{Freshness, Permit};
-use almadia_store::watch::{Delivery, Event, WatchNotification, WatchSlot};
+use almadia_store::watch::{Delivery, Event, Events, WatchNotification, WatchSlot};
 use pb::watch_request::RequestUnion;
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::{Pin, pin};
@@ -35,8 +36,10 @@ const REQUESTS_PER_TURN_MAX: usize = 64;
 
 /// The next response of a stream.
 pub(super) enum OutgoingReply {
-    /// Small enough to be encoded at once.
+    /// A response without events.
     Whole(WatchReply),
+    /// Events that are few enough to be encoded at once.
+    Events(EventResponses, Events),
     Large(Box<LargeReply>),
 }
 
@@ -80,6 +83,7 @@ struct PendingPermit {
 /// The client-visible state of a watch.
 struct ClientWatch {
     slot: WatchSlot,
+    created_at: Revision,
     prev: bool,
     fragment: bool,
     /// Whether the client requested progress notifications.
@@ -273,6 +277,7 @@ impl<B: Backend> WatchSession<B> {
         };
         let named = ClientWatch {
             slot,
+            created_at: revision,
             prev: request.prev_kv,
             fragment: request.fragment,
             progress: request.progress_notify,
@@ -383,11 +388,11 @@ impl<B: Backend> WatchSession<B> {
                 events,
                 revision,
             } => {
-                let Some((head, fragment)) = self.events_head(term, slot, revision) else {
+                let Some((responses, fragment)) = self.events_head(term, slot, revision) else {
                     return;
                 };
                 let fragment_bytes_max = fragment.then(|| self.shared.config.message_bytes_max());
-                let mut large = LargeReply::new(head, events, fragment_bytes_max);
+                let mut large = LargeReply::new(responses, events, fragment_bytes_max);
                 if !self.replies.is_empty() {
                     large.park();
                 }
@@ -397,9 +402,13 @@ impl<B: Backend> WatchSession<B> {
         }
     }
 
-    /// Returns a watch response without its events, and whether it may be fragmented; `None` if the watch has ended or
-    /// must end.
-    fn events_head(&mut self, term: Term, slot: WatchSlot, revision: Revision) -> Option<(WatchReply, bool)> {
+    /// Returns the encoder for a watch's events, and whether they may be fragmented; `None` if the watch has ended.
+    fn events_head(
+        &mut self,
+        term: Term,
+        slot: WatchSlot,
+        revision: Revision,
+    ) -> Option<(EventResponses, bool)> {
         if let Some(working) = &self.working {
             working.speaks();
         }
@@ -412,7 +421,8 @@ impl<B: Backend> WatchSession<B> {
             with_prev: named.prev,
             ..WatchReply::default()
         };
-        Some((head, named.fragment))
+        let created_at = named.created_at;
+        Some((EventResponses { head, created_at }, named.fragment))
     }
 
     fn tell(&mut self, term: Term, told: WatchNotification) {
@@ -423,11 +433,10 @@ impl<B: Backend> WatchSession<B> {
                 events,
                 revision,
             } => {
-                if let Some((head, _)) = self.events_head(term, slot, revision) {
+                if let Some((responses, _)) = self.events_head(term, slot, revision) {
                     let bytes = events.iter().map(Event::bytes).sum();
-                    self.note_events(head.watch_id, events.len() as u64, bytes);
-                    let events = Some(events);
-                    self.reply(WatchReply { events, ..head });
+                    self.note_events(responses.head.watch_id, events.len() as u64, bytes);
+                    self.replies.push_back(OutgoingReply::Events(responses, events));
                 }
             }
             // The watch stays, as in etcd: its id is in use until the client cancels it.

@@ -7,6 +7,7 @@ mod large;
 mod like_etcd;
 mod progress;
 mod random;
+mod revisions;
 mod slow;
 mod termination;
 
