@@ -4,11 +4,11 @@
 //! data that is never read again. Writes fall back to buffered I/O if the file system does not support direct I/O or
 //! rejects the alignment. Reads are always buffered, and the kernel keeps both coherent. The caller must sync.
 
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The block size for direct writes on most devices and file systems.
@@ -17,11 +17,15 @@ const BLOCK_BYTES: usize = 4096;
 /// Maximum size of one direct write, and of the aligned buffer.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
+thread_local! {
+    /// Shared by all files, because a log keeps its full segments open and only a few threads write.
+    static BUFFER: RefCell<AlignedBuffer> = RefCell::default();
+}
+
 /// Writes aligned blocks with `O_DIRECT`.
 #[derive(Debug)]
 pub(crate) struct DirectWriter {
     file: File,
-    buffer: Mutex<AlignedBuffer>,
     /// The file system has rejected a direct write, as OpenZFS does on machines with larger pages.
     is_rejected: AtomicBool,
 }
@@ -41,7 +45,6 @@ impl DirectWriter {
         let file = File::options().write(true).custom_flags(flags).open(path).ok()?;
         Some(Self {
             file,
-            buffer: Mutex::default(),
             is_rejected: AtomicBool::new(false),
         })
     }
@@ -65,12 +68,8 @@ impl DirectWriter {
     }
 
     fn write_at(&self, mut offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut buffer = self
-            .buffer
-            .lock()
-            .expect("no task panics while holding the buffer");
         for chunk in bytes.chunks(CHUNK_BYTES) {
-            self.file.write_all_at(buffer.aligned(chunk), offset)?;
+            BUFFER.with_borrow_mut(|buffer| self.file.write_all_at(buffer.aligned(chunk), offset))?;
             offset += chunk.len() as u64;
         }
         Ok(())
@@ -124,7 +123,6 @@ mod tests {
     fn rejected_direct_write_falls_back_to_page_cache() {
         let writer = |file| DirectWriter {
             file,
-            buffer: Mutex::default(),
             is_rejected: AtomicBool::new(false),
         };
         let block = [7; BLOCK_BYTES];
