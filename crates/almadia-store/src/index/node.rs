@@ -128,7 +128,7 @@ impl InnerNode {
     }
 
     /// The key that separates the child at `at` from the next.
-    pub(super) fn separator(&self, at: usize) -> &[u8] {
+    pub(super) fn separator(&self, at: usize) -> Vec<u8> {
         self.separators.get(at)
     }
 

@@ -6,11 +6,12 @@ use super::rows::shared;
 /// Sorted separator keys. Separator `i` is > every key of child `i` and <= every key of child `i + 1`.
 #[derive(Clone, Default)]
 pub(super) struct Separators {
+    /// The prefix that all keys share, followed by the rest of each key.
     bytes: Vec<u8>,
+    /// The end of each key in `bytes`.
     ends: Vec<u32>,
-    /// The length of the prefix that all keys share.
     prefix_len: usize,
-    /// The [`head`] of each key after that prefix. Most searches compare only these.
+    /// The [`head`] of each key after the prefix. Most searches compare only these.
     heads: [u64; INNER_MAX],
 }
 
@@ -19,44 +20,29 @@ impl Separators {
         self.ends.len()
     }
 
-    pub(super) fn get(&self, at: usize) -> &[u8] {
-        let start = if at == 0 { 0 } else { self.ends[at - 1] as usize };
-        &self.bytes[start..self.ends[at] as usize]
+    pub(super) fn get(&self, at: usize) -> Vec<u8> {
+        [self.prefix(), self.suffix(at)].concat()
     }
 
     /// Returns the index of the child whose range contains `key`.
     pub(super) fn child_of(&self, key: &[u8]) -> usize {
-        let prefix = &self.bytes[..self.prefix_len];
+        let prefix = self.prefix();
         let Some(suffix) = key.strip_prefix(prefix) else {
             return if key < prefix { 0 } else { self.len() };
         };
         let (heads, sought) = (&self.heads[..self.len()], head(suffix));
         let mut at = heads.iter().filter(|head| **head < sought).count();
-        while heads.get(at) == Some(&sought) && self.get(at) <= key {
+        while heads.get(at) == Some(&sought) && self.suffix(at) <= suffix {
             at += 1;
         }
         at
     }
 
-    /// Recomputes the heads. Must be called after every change to the keys.
-    fn update_heads(&mut self) {
-        let last = self.len().checked_sub(1);
-        self.prefix_len = last.map_or(0, |last| shared(self.get(0), self.get(last)).len());
-        for at in 0..self.len() {
-            self.heads[at] = head(&self.get(at)[self.prefix_len..]);
-        }
-    }
-
     pub(super) fn insert(&mut self, at: usize, separator: &[u8]) {
-        let start = if at == 0 { 0 } else { self.ends[at - 1] };
-        let added = u32::try_from(separator.len()).expect("a separator is no longer than a key may be");
-        self.bytes
-            .splice(start as usize..start as usize, separator.iter().copied());
-        self.ends.insert(at, start);
-        for end in &mut self.ends[at..] {
-            *end += added;
+        match separator.strip_prefix(self.prefix()) {
+            Some(suffix) if self.len() > 0 => self.insert_suffix(at, suffix),
+            _ => self.rebuild(|keys| keys.insert(at, separator.to_vec())),
         }
-        self.update_heads();
     }
 
     pub(super) fn push(&mut self, separator: &[u8]) {
@@ -64,37 +50,68 @@ impl Separators {
     }
 
     pub(super) fn remove(&mut self, at: usize) -> Vec<u8> {
-        let removed = self.get(at).to_vec();
-        let start = if at == 0 { 0 } else { self.ends[at - 1] as usize };
-        self.bytes.drain(start..start + removed.len());
-        self.ends.remove(at);
-        for end in &mut self.ends[at..] {
-            *end -= removed.len() as u32;
-        }
-        self.update_heads();
-        removed
+        self.rebuild(|keys| keys.remove(at))
     }
 
     /// Splits at the separator at `at`, which is returned and belongs to neither side.
     pub(super) fn split_at(&mut self, at: usize) -> (Vec<u8>, Self) {
-        let middle = self.get(at).to_vec();
-        let mut right = Self::default();
-        for from in at + 1..self.len() {
-            right.push(self.get(from));
-        }
-        let kept = self.ends[at] as usize - middle.len();
-        self.bytes.truncate(kept);
-        self.ends.truncate(at);
-        self.update_heads();
-        (middle, right)
+        let mut right = self.rebuild(|keys| keys.split_off(at));
+        (right.remove(0), Self::of(&right))
     }
 
     /// Appends `between`, followed by all separators of `right`.
     pub(super) fn append(&mut self, between: &[u8], right: &Self) {
         self.push(between);
         for at in 0..right.len() {
-            self.push(right.get(at));
+            self.push(&right.get(at));
         }
+    }
+
+    /// Makes a change that may alter the shared prefix.
+    fn rebuild<T>(&mut self, change: impl FnOnce(&mut Vec<Vec<u8>>) -> T) -> T {
+        let mut keys = (0..self.len()).map(|at| self.get(at)).collect();
+        let result = change(&mut keys);
+        *self = Self::of(&keys);
+        result
+    }
+
+    fn of(keys: &[Vec<u8>]) -> Self {
+        let prefix = keys.iter().map(Vec::as_slice).reduce(shared).unwrap_or_default();
+        let mut separators = Self {
+            bytes: prefix.to_vec(),
+            prefix_len: prefix.len(),
+            ..Self::default()
+        };
+        for (at, key) in keys.iter().enumerate() {
+            separators.insert_suffix(at, &key[prefix.len()..]);
+        }
+        separators
+    }
+
+    fn insert_suffix(&mut self, at: usize, suffix: &[u8]) {
+        let (start, len) = (self.start(at), self.len());
+        let added = u32::try_from(suffix.len()).expect("a separator is no longer than a key may be");
+        self.bytes.reserve_exact(suffix.len());
+        self.bytes.splice(start..start, suffix.iter().copied());
+        self.ends.insert(at, start as u32);
+        for end in &mut self.ends[at..] {
+            *end += added;
+        }
+        self.heads.copy_within(at..len, at + 1);
+        self.heads[at] = head(suffix);
+    }
+
+    fn prefix(&self) -> &[u8] {
+        &self.bytes[..self.prefix_len]
+    }
+
+    fn suffix(&self, at: usize) -> &[u8] {
+        &self.bytes[self.start(at)..self.ends[at] as usize]
+    }
+
+    fn start(&self, at: usize) -> usize {
+        at.checked_sub(1)
+            .map_or(self.prefix_len, |before| self.ends[before] as usize)
     }
 }
 
@@ -116,7 +133,7 @@ pub(super) fn between<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
 mod tests {
     use super::*;
 
-    fn all(separators: &Separators) -> Vec<&[u8]> {
+    fn all(separators: &Separators) -> Vec<Vec<u8>> {
         (0..separators.len()).map(|at| separators.get(at)).collect()
     }
 
@@ -128,13 +145,21 @@ mod tests {
         }
         assert_eq!(all(&separators), [&b"aa"[..], b"b", b"d", b"eee"]);
         let (middle, right) = separators.split_at(1);
-        assert_eq!(
-            (middle.as_slice(), all(&separators), all(&right)),
-            (&b"b"[..], vec![&b"aa"[..]], vec![&b"d"[..], b"eee"])
-        );
+        assert_eq!(middle, b"b");
+        assert_eq!(all(&separators), [b"aa"]);
+        assert_eq!(all(&right), [&b"d"[..], b"eee"]);
         separators.append(b"b", &right);
         assert_eq!(separators.remove(1), b"b");
         assert_eq!(all(&separators), [&b"aa"[..], b"d", b"eee"]);
+    }
+
+    #[test]
+    fn shared_prefix_is_stored_once() {
+        let mut left = Separators::default();
+        left.push(b"a");
+        (0..14).for_each(|last| left.push(&[&[b'p'; 1000][..], &[last]].concat()));
+        let (_, right) = left.split_at(1);
+        assert!(left.bytes.capacity() + right.bytes.capacity() < 1100);
     }
 
     #[test]

@@ -145,7 +145,7 @@ fn sweep(
         }
         if freed.effort > effort_max {
             // Not the first child: a node is entered only with effort left.
-            next = Some(inner.separator(at - 1).to_vec());
+            next = Some(inner.separator(at - 1));
             break;
         }
         let before = inner.counts_of(at);

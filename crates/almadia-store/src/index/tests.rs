@@ -51,16 +51,9 @@ fn check(index: &Index) {
         };
         let (mut sum, mut depth) = (KeyCounts::default(), None);
         for at in 0..inner.len() {
-            let low = if at == 0 {
-                low
-            } else {
-                Some(inner.separator(at - 1))
-            };
-            let high = if at + 1 == inner.len() {
-                high
-            } else {
-                Some(inner.separator(at))
-            };
+            let before = at.checked_sub(1).map(|at| inner.separator(at));
+            let after = (at + 1 < inner.len()).then(|| inner.separator(at));
+            let (low, high) = (before.as_deref().or(low), after.as_deref().or(high));
             assert_eq!(inner.usage_of(at), inner.child(at).usage());
             let (counts, below) = walk(inner.child(at), low, high, false);
             assert_eq!(

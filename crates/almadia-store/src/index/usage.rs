@@ -190,8 +190,9 @@ impl<S: UsageSink> UsageVisitor<'_, S> {
             Node::Inner(inner) => inner,
         };
         for at in inner.child_of(self.prefix)..inner.len() {
-            let low = at.checked_sub(1).map_or(low, |before| inner.separator(before));
-            let high = (at + 1 < inner.len()).then(|| inner.separator(at)).or(high);
+            let before = at.checked_sub(1).map(|at| inner.separator(at));
+            let after = (at + 1 < inner.len()).then(|| inner.separator(at));
+            let (low, high) = (before.as_deref().unwrap_or(low), after.as_deref().or(high));
             if low > self.prefix && !low.starts_with(self.prefix) {
                 return;
             }
