@@ -34,6 +34,10 @@ const FORMAT_VERSION: u32 = 1;
 /// Maximum size of a key file, which is held entirely in memory while it is written or read.
 const KEY_FILE_BYTES_MAX: u64 = 16 << 20;
 
+/// A key file is also limited to 1/N of the memory budget, if it exceeds the size below.
+const BUDGET_SHARE: u64 = 16;
+const SMALL_KEY_FILE_BYTES: u64 = 1 << 20;
+
 /// A segment gets no key file if its keys exceed 1/N of its size, unless they fit into a page.
 const SEGMENT_SHARE: u64 = 4;
 const PAGE_BYTES: u64 = 4096;
@@ -79,7 +83,7 @@ impl DiskStore {
         };
         // One attempt: without the file a start only takes longer.
         self.key_files.insert(info.generation);
-        match write(self.disk.as_ref(), info) {
+        match write(self.disk.as_ref(), info, paging.budget_bytes()) {
             Ok(()) => {}
             Err(StorageError::Damaged(damage)) => {
                 tracing::error!(%damage, "found a corrupt segment file; rewriting it from the records in memory or on peers. Check the disk for hardware errors");
@@ -103,8 +107,9 @@ pub(super) fn remove_all(disk: &dyn Disk) -> bool {
         > 0
 }
 
-fn write(disk: &dyn Disk, info: &SegmentInfo) -> Result<(), StorageError> {
-    let bytes_max = (info.counts.raw_bytes / SEGMENT_SHARE).clamp(PAGE_BYTES, KEY_FILE_BYTES_MAX);
+fn write(disk: &dyn Disk, info: &SegmentInfo, budget_bytes: u64) -> Result<(), StorageError> {
+    let memory_bytes = (budget_bytes / BUDGET_SHARE).clamp(SMALL_KEY_FILE_BYTES, KEY_FILE_BYTES_MAX);
+    let bytes_max = (info.counts.raw_bytes / SEGMENT_SHARE).clamp(PAGE_BYTES, memory_bytes);
     let (mut reader, mut records) = (SegmentReader::open(disk, info)?, Vec::new());
     let mut has_more = true;
     while has_more {

@@ -1,6 +1,6 @@
 //! Tests memory budget enforcement and the I/O cost of reading evicted records.
 
-use crate::disk::common::{TERM, compact, delete, delete_all, noise, put};
+use crate::disk::common::{TERM, compact, delete, delete_all, noise, put, put_together};
 use almadia_command::{Command, LogIndex, Range, Revision};
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::{DiskStore, Options};
@@ -205,6 +205,21 @@ fn corrupt_truncated_or_mismatched_key_file_is_replaced() {
     while restarted.disk_store.collect_garbage(&view).unwrap() {}
     for name in &names {
         assert_eq!(restarted.disk.contents(name), paged.disk.contents(name));
+    }
+}
+
+/// A key file is built in memory. Here the oldest segment, a single revision, has 1.2 MB of keys.
+#[test]
+fn key_file_is_limited_by_budget() {
+    for (budget_mib, has_key_file) in [(4, false), (24, true)] {
+        let mut paged = PagedStore::open(MemDisk::new(), budget_mib << 20);
+        for (round, key_bytes) in [(0, 40_000), (1, 10)] {
+            let pair = |number| (format!("{round}/{number:0key_bytes$}"), vec![0; 600_000]);
+            paged.apply(&put_together(&Vec::from_iter((0..30).map(pair))));
+        }
+        let view = paged.view();
+        while paged.disk_store.collect_garbage(&view).unwrap() {}
+        assert_eq!(!paged.files(".keys").is_empty(), has_key_file);
     }
 }
 
