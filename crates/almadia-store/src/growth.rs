@@ -9,6 +9,7 @@ mod tests;
 use crate::auth;
 use crate::bounds::KeyBounds;
 use crate::deletion::{ITEMIZED_BYTES_MAX, ITEMIZED_KEYS_MAX};
+use crate::revision_log::RANGE_TOMBSTONE_KEY_BYTES;
 use crate::view::View;
 use almadia_command::{Command, DeleteRange, Kind, LeaseId, Operation, OperationKind, Put, Range, Txn};
 use prost::Message;
@@ -18,9 +19,6 @@ const RECORD_BYTES: u64 = 96;
 
 /// Maximum size of a command's provenance, or of the fixed part of its journal event.
 const PROVENANCE_BYTES: u64 = 1280;
-
-/// Memory that a range tombstone takes per key.
-const RANGE_KEY_BYTES: u64 = 10;
 
 /// Maximum number of index entries that are visited to measure a range. For a larger one, aggregates give a bound.
 const MEASURED_KEYS_MAX: u64 = 2 * ITEMIZED_KEYS_MAX;
@@ -105,7 +103,7 @@ impl Growth {
             _ => Self::of_records(count.min(ITEMIZED_KEYS_MAX), key_bytes.min(ITEMIZED_BYTES_MAX)),
         };
         Self {
-            memory_bytes: itemized.memory_bytes + count * RANGE_KEY_BYTES,
+            memory_bytes: itemized.memory_bytes + count * RANGE_TOMBSTONE_KEY_BYTES,
             ..Self::of_records(count, key_bytes)
         }
     }

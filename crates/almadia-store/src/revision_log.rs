@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 /// Approximate memory for each key of a range tombstone: the leaves that it keeps, without their keys and records.
-const RANGE_TOMBSTONE_KEY_BYTES: u64 = 8;
+pub(crate) const RANGE_TOMBSTONE_KEY_BYTES: u64 = 8;
 
 /// An item of the revision log.
 pub(crate) enum LogItem<'a> {

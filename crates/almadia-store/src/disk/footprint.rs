@@ -12,7 +12,7 @@ use super::disk_store::DiskStore;
 use super::garbage::RECORD_OVERHEAD_BYTES;
 use crate::View;
 use crate::bounds::{KeyBounds, UpperBound};
-use crate::record::{Record, RecordParts};
+use crate::record::Record;
 
 /// Approximate size of a tombstone in a segment, without its key.
 const TOMBSTONE_OVERHEAD_BYTES: u64 = RECORD_OVERHEAD_BYTES + 8;
@@ -218,16 +218,7 @@ impl DiskStore {
             while raw.len() < self.options.block_bytes
                 && let Some((key, sub)) = keys.next()
             {
-                let tombstone = Record::from_parts(RecordParts {
-                    main: revision,
-                    sub,
-                    create_revision: Revision(0),
-                    version: 0,
-                    lease: LeaseId(0),
-                    tombstone: true,
-                    key: &key,
-                    value: &[],
-                });
+                let tombstone = Record::tombstone(&key, (revision, sub), &[]);
                 StoredRecord::from(&tombstone).put(&mut raw);
             }
             if raw.is_empty() {

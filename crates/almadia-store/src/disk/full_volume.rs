@@ -4,6 +4,8 @@
 //! tombstone is needed only to hide dead records in older segments. A checkpoint that also removes all dead values
 //! therefore omits those tombstones. It needs space for the live records of partly dead segments instead.
 
+use std::collections::BTreeMap;
+
 use almadia_command::Revision;
 use almadia_command::planted::Mutant;
 
@@ -15,7 +17,6 @@ use super::garbage::GarbageStats;
 use super::reserve;
 use super::rewrite::SegmentRewrite;
 use crate::View;
-use crate::bounds::{KeyBounds, UpperBound};
 
 /// The circumstances of a failed attempt. An attempt scans all keys, so it is repeated only when they improve.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,13 +61,13 @@ impl DiskStore {
             clean_to: compacted,
             ..SegmentReplacement::default()
         };
-        for (segment, live) in self
-            .current
-            .segments
-            .clone()
-            .into_iter()
-            .zip(self.count_live_records(view))
-        {
+        // All segments end before the compacted revision, so they have no other live records.
+        let (mut counts, mut cursor) = (BTreeMap::new(), Vec::new());
+        while let Some(next) = self.count_live(view, &cursor, &mut counts) {
+            cursor = next;
+        }
+        for segment in self.current.segments.clone() {
+            let live = counts.get(&segment.generation).map_or(0, |live| live.count);
             if live == 0 {
                 replacement.old.push(segment);
             } else if live < segment.counts.records - segment.counts.tombstones {
@@ -83,22 +84,5 @@ impl DiskStore {
         let written = self.checkpoint_replacing(view, Some(replacement))?;
         self.garbage = GarbageStats::default();
         Ok(written)
-    }
-
-    /// Counts the live records of each segment. All segments must end before the compacted revision.
-    fn count_live_records(&self, view: &View) -> Vec<u64> {
-        let segments = &self.current.segments;
-        let mut counts = vec![0; segments.len()];
-        let entries = view.index.forward(view.index.span(KeyBounds {
-            start: &[],
-            end: UpperBound::Open,
-        }));
-        for version in entries.filter_map(|entry| entry.version_at(Some(view.compacted()))) {
-            let at = segments.partition_point(|segment| segment.last < version.revision().0);
-            if let Some(count) = counts.get_mut(at) {
-                *count += 1;
-            }
-        }
-        counts
     }
 }

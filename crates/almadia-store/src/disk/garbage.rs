@@ -71,7 +71,14 @@ struct LivenessScan {
     cursor: Vec<u8>,
     /// The compacted revision at the start of the walk. Later segments are not counted.
     began_at: i64,
-    live: BTreeMap<u64, u64>,
+    live: BTreeMap<u64, LiveRecords>,
+}
+
+/// The live records of one segment.
+#[derive(Debug, Default)]
+pub(super) struct LiveRecords {
+    pub(super) count: u64,
+    bytes: u64,
 }
 
 impl GarbageStats {
@@ -369,36 +376,38 @@ impl DiskStore {
         let Some(mut walk) = self.garbage.walk.take() else {
             return;
         };
-        let segments = &self.current.segments;
-        let compacted = view.compacted();
-        let bounds = KeyBounds {
-            start: &walk.cursor,
-            end: UpperBound::Open,
-        };
-        let mut last = None;
-        let mut seen = 0;
-        for entry in view
-            .index
-            .forward(view.index.span(bounds))
-            .take(self.options.slice_keys)
-        {
-            seen += 1;
-            last = Some(entry);
-            if let Some(version) = entry.version_at(Some(compacted))
-                && let Some(segment) = find_segment(segments, version.revision())
-            {
-                let bytes = version.encoded_len() + RECORD_OVERHEAD_BYTES;
-                *walk.live.entry(segment.generation).or_default() += bytes;
-            }
-        }
-        let next = last.map(|entry| [entry.key(), vec![0]].concat());
-        match next {
-            Some(next) if seen == self.options.slice_keys => {
+        match self.count_live(view, &walk.cursor, &mut walk.live) {
+            Some(next) => {
                 walk.cursor = next;
                 self.garbage.walk = Some(walk);
             }
-            _ => self.end_walk(walk, view),
+            None => self.end_walk(walk, view),
         }
+    }
+
+    /// Adds one slice of the records that are live at the compacted revision to the counts of their segments, by
+    /// generation. Returns the key at which the next slice starts.
+    pub(super) fn count_live(
+        &self,
+        view: &View,
+        start: &[u8],
+        live: &mut BTreeMap<u64, LiveRecords>,
+    ) -> Option<Vec<u8>> {
+        let bounds = KeyBounds {
+            start,
+            end: UpperBound::Open,
+        };
+        let mut entries = view.index.forward(view.index.span(bounds));
+        for entry in entries.by_ref().take(self.options.slice_keys) {
+            if let Some(version) = entry.version_at(Some(view.compacted()))
+                && let Some(segment) = find_segment(&self.current.segments, version.revision())
+            {
+                let live = live.entry(segment.generation).or_default();
+                live.count += 1;
+                live.bytes += version.encoded_len() + RECORD_OVERHEAD_BYTES;
+            }
+        }
+        entries.next().map(|entry| entry.key())
     }
 
     fn end_walk(&mut self, mut walk: LivenessScan, view: &View) {
@@ -407,7 +416,7 @@ impl DiskStore {
         if let Some(segment) = find_segment(segments, view.compacted())
             && (segment.first == segment.last || segment.bytes / 2 > self.sized_options().segment_bytes)
         {
-            *walk.live.entry(segment.generation).or_default() += segment.counts.tombstone_bytes;
+            walk.live.entry(segment.generation).or_default().bytes += segment.counts.tombstone_bytes;
         }
         // A segment that reaches beyond holds live records that the walk did not count.
         let judged = segments.iter().filter(|segment| segment.last <= walk.began_at);
@@ -415,7 +424,7 @@ impl DiskStore {
             .map(|segment| {
                 (
                     segment.generation,
-                    walk.live.get(&segment.generation).copied().unwrap_or(0),
+                    walk.live.get(&segment.generation).map_or(0, |live| live.bytes),
                 )
             })
             .collect();
