@@ -80,12 +80,16 @@ impl HealthMonitor {
         let is_stalled = self.stalled_until.is_some_and(|until| now < until);
         let has_stopped_applying =
             health::is_stalled(liveness.applies.overdue(), quorum) && !Mutant::ApplyStallIgnored.is_planted();
-        let checkpoints = self.checkpoint_health(resources);
-        let is_full = checkpoints.failure == Some(HealthProblem::DataVolumeFull);
+        let failure = liveness.checkpoints.failure();
+        let is_full = failure.map_or(resources.data_volume_full, |it| {
+            it == HealthProblem::DataVolumeFull
+        });
         self.full_since = is_full.then(|| self.full_since.unwrap_or(now));
-        let is_in_grace =
-            checkpoints.apply_wait.is_zero() && self.full_since.is_some_and(|since| now < since + FULL_GRACE);
-        let checkpoint_problem = checkpoints.problem(quorum).filter(|_| !is_in_grace);
+        let is_in_grace = self.full_since.is_some_and(|since| now < since + FULL_GRACE);
+        let checkpoints = self.checkpoint_health(is_full && !is_in_grace);
+        let checkpoint_problem = checkpoints
+            .problem(quorum)
+            .filter(|_| !is_in_grace || !checkpoints.apply_wait.is_zero());
         let view = self.handle.view();
         let is_half_full = view.backlog_bytes() > view.backlog_bytes_max() / 2;
         let updated = Health {
@@ -107,11 +111,9 @@ impl HealthMonitor {
         liveness.set_health(updated, resources.declines_leadership)
     }
 
-    fn checkpoint_health(&self, resources: Resources) -> CheckpointHealth {
+    fn checkpoint_health(&self, is_full: bool) -> CheckpointHealth {
         let checkpoints = &self.handle.liveness.checkpoints;
-        let full = resources
-            .data_volume_full
-            .then_some(HealthProblem::DataVolumeFull);
+        let full = is_full.then_some(HealthProblem::DataVolumeFull);
         CheckpointHealth {
             failure: checkpoints.failure().or(full),
             apply_wait: checkpoints.apply_wait().unwrap_or_default(),

@@ -19,12 +19,11 @@ use election_log::ElectionLog;
 use peer_log::PeerLog;
 use problem_log::ProblemLog;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use version_log::VersionLog;
 
-/// A data volume with less free space than this for [`FULL_AFTER`] is full, even if no checkpoint was due.
+/// A data volume with less free space than this is full, even if no checkpoint was due.
 const FULL_FREE_BYTES: u64 = 4096;
-const FULL_AFTER: Duration = Duration::from_secs(2);
 
 /// Maximum time to wait for the leader's list of members that cannot write. Earlier releases never send it.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -67,12 +66,10 @@ impl Member {
         self.consensus().leader_lease().is_some()
     }
 
-    fn resources(&self, full_since: &mut Option<Instant>) -> Resources {
+    fn resources(&self) -> Resources {
         let (gate, mut resources) = (self.inner.storage.gate(), Resources::default());
         let sizes = self.inner.storage.sizes();
-        let is_full = gate.is_disk_low() && sizes.free_bytes.get() < FULL_FREE_BYTES;
-        *full_since = is_full.then(|| full_since.unwrap_or_else(Instant::now));
-        resources.data_volume_full = full_since.is_some_and(|since| since.elapsed() >= FULL_AFTER);
+        resources.data_volume_full = gate.is_disk_low() && sizes.free_bytes.get() < FULL_FREE_BYTES;
         resources.low_on_space = gate.is_disk_low();
         let is_wal_tightest = sizes.wal_free_bytes.get() <= sizes.free_bytes.get();
         resources.out_of_space = gate.rejects_all_writes() && is_wal_tightest || self.log_waits_for_room();
@@ -117,7 +114,7 @@ pub(crate) async fn monitor(member: Member) {
     let (mut monitor, mut status) = (HealthMonitor::new(consensus.clone()), consensus.raft_status());
     let (mut elections, mut peers) = (ElectionLog::new(member.id()), PeerLog::default());
     let mut ticks = consensus.ticks(HealthMonitor::INTERVAL);
-    let (mut problems, mut full_since) = (ProblemLog::default(), None);
+    let mut problems = ProblemLog::default();
     let (mut clocks, mut versions) = (ClockLog::default(), VersionLog::default());
     loop {
         tokio::select! {
@@ -125,7 +122,7 @@ pub(crate) async fn monitor(member: Member) {
             changed = status.changed() => if changed.is_err() { return },
             _ = ticks.tick() => {}
         }
-        let Ok(health) = monitor.check(member.resources(&mut full_since)).await else {
+        let Ok(health) = monitor.check(member.resources()).await else {
             return;
         };
         let is_follower = !consensus.standing().borrow().leading;

@@ -134,7 +134,7 @@ pub struct Resources {
     pub low_on_space: bool,
     /// The volume has no space for the next WAL segment.
     pub out_of_space: bool,
-    /// The data volume has had no free space for several seconds.
+    /// The data volume has no free space.
     pub data_volume_full: bool,
     /// Memory is nearly used up.
     pub low_on_memory: bool,
