@@ -64,7 +64,8 @@ pub fn start(
 ) -> ProposalQueue {
     let (wake, wake_rx) = mpsc::channel(1);
     let inbox = Arc::<ProposerInbox>::default();
-    inbox.backlog().set_paging(consensus.view().paging().cloned());
+    let paging = consensus.view().paging().cloned();
+    inbox.backlog().set_paging(paging.clone());
     let proposer = Proposer {
         own,
         standing: consensus.standing(),
@@ -74,7 +75,7 @@ pub fn start(
         forward,
         inbox: inbox.clone(),
         wake: wake_rx,
-        window: SendWindow::default(),
+        window: SendWindow::new(paging),
         closed_loop: ClosedLoopDetector::default(),
         started_at: Instant::now(),
         shared_until: None,
@@ -174,18 +175,17 @@ impl Proposer {
         }
     }
 
+    /// Pauses until both the WAL's volume and the checkpoint backlog allow the next batch.
     async fn throttle(&mut self, sent_bytes: u64, log_bytes: u64) {
-        if let Some(until) = self.inbox.admission.gate().allowance().pace(log_bytes) {
-            self.settle();
-            tokio::time::sleep_until(until).await;
-        }
         let view = self.consensus.view();
         let backlog = (view.backlog_bytes(), view.backlog_bytes_max());
         drop(view);
-        if let Some(pause) = throttle::pause(sent_bytes, backlog, || self.consensus.checkpoint_duration()) {
+        let for_backlog = throttle::pause(sent_bytes, backlog, || self.consensus.checkpoint_duration());
+        let for_log = self.inbox.admission.gate().allowance().pace(log_bytes);
+        if let Some(until) = for_log.max(for_backlog.map(|pause| Instant::now() + pause)) {
             // Settled first, so that the window does not take the pause for latency.
             self.settle();
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep_until(until).await;
         }
     }
 

@@ -141,6 +141,8 @@ impl Consensus {
     ) -> Pin<Box<dyn Future<Output = Result<Self, ConsensusStopped>> + Send>> {
         Box::pin(async move {
             let liveness = Arc::new(Liveness::new(parts.settings));
+            let plan = parts.store.views().load().memory_plan();
+            liveness.syncs.set_bytes_max(plan.log_buffer_bytes() as usize);
             if let Some(wall_clock) = options.wall_clock.clone() {
                 liveness.clock.set_wall_clock(wall_clock);
             }

@@ -10,10 +10,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Maximum size of unsynced entries, which are held in memory. Appends wait at this limit. Without it, the memory of a
-/// leader with a slow disk would grow without bound while its followers commit.
-const UNSYNCED_BYTES_MAX: usize = 16 * 1024 * 1024;
-
 /// The reported sync latency is the maximum over the current and previous window of this length.
 const LATENCY_WINDOW: Duration = Duration::from_secs(3);
 
@@ -29,6 +25,9 @@ struct SyncQueue {
     /// When each write was submitted, and its size, oldest first.
     writes: VecDeque<(Instant, usize)>,
     bytes: usize,
+    /// Appends wait at this size, because unsynced entries are held in memory. Otherwise the memory of a leader with a
+    /// slow disk would grow without bound while its followers commit.
+    bytes_max: Option<usize>,
     /// Whether openraft is blocked on the sync of a vote or truncation, and therefore processes no messages.
     is_blocking: bool,
     window_started_at: Option<Instant>,
@@ -38,11 +37,16 @@ struct SyncQueue {
 
 impl SyncQueue {
     fn has_capacity(&self) -> bool {
-        self.bytes < UNSYNCED_BYTES_MAX && !self.is_blocking
+        self.bytes_max.is_none_or(|bytes_max| self.bytes < bytes_max) && !self.is_blocking
     }
 }
 
 impl SyncMonitor {
+    /// Limits the size of the unsynced writes.
+    pub(crate) fn set_bytes_max(&self, bytes: usize) {
+        self.change(|queue| queue.bytes_max = Some(bytes));
+    }
+
     /// Records a write. Call it before the WAL can complete the write.
     pub(crate) fn submitted(&self, bytes: usize) {
         let mut queue = self.queue();
@@ -141,7 +145,8 @@ mod tests {
     async fn appends_wait_while_the_queue_is_full() {
         let syncs = SyncMonitor::default();
         syncs.submitted(1);
-        syncs.submitted(UNSYNCED_BYTES_MAX - 1);
+        syncs.submitted(99);
+        syncs.set_bytes_max(100);
         let mut waiting = pin!(syncs.wait_for_capacity());
         assert!(waiting.as_mut().now_or_never().is_none());
         syncs.completed();

@@ -5,7 +5,7 @@ use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_consensus::{ApplyPace, StorageHandle};
 use almadia_disk::{Disk, DiskError};
 use almadia_store::disk::{Damage, DiskStore, StorageError};
-use almadia_store::{PagingBudget, Store};
+use almadia_store::{MemoryPlan, PagingBudget, Store};
 use almadia_wal::{LogId, Wal, WalError, Writer};
 use std::io;
 use std::pin::Pin;
@@ -66,7 +66,10 @@ pub(super) fn open(
     recovery: Option<&ForcedRecovery>,
 ) -> Result<(Wal, Store, StorageHandle), NodeError> {
     refuse_without_log(&**disk)?;
-    let (wal, mut writer, recovered) = Wal::open(disk.clone(), driver.log_options(draw_from(random)))?;
+    let (mut options, paging) = (driver.log_options(draw_from(random)), driver.paging());
+    let tail_bytes = MemoryPlan::of(paging.as_deref()).log_buffer_bytes() / 2;
+    options.tail_bytes_max = options.tail_bytes_max.min(tail_bytes as usize);
+    let (wal, mut writer, recovered) = Wal::open(disk.clone(), options)?;
     info!(last = ?recovered.last, "opened the WAL");
     if let Some(bit) = &recovered.mended {
         warn!(
@@ -76,7 +79,6 @@ pub(super) fn open(
             "repaired a single-bit error in the WAL; check the disk for hardware errors"
         );
     }
-    let paging = driver.paging();
     let (keeper, store) = DiskStore::open_paged(disk.clone(), driver.store_options(), paging.as_ref())?;
     refuse_gap(&keeper, recovered.purged)?;
     let index_bytes = store.views().load().memory().index_bytes;

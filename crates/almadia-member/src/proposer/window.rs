@@ -8,17 +8,16 @@
 //! time, each followed by a pause equal to its duration.
 
 use almadia_command::Ticket;
+use almadia_store::{MemoryPlan, PagingBudget};
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The minimum window sizes for multiple users and for a single user.
 const SHARED_BYTES_MIN: u64 = 256 * 1024;
 const BYTES_MIN: u64 = 512 * 1024;
-
-/// The maximum window size, equal to the log's limit on unsynced bytes.
-const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// A single user may have 1/N of its backlog in flight, which delays other users by 1/N of that user's latency.
 const BACKLOG_SHARE: u64 = 64;
@@ -54,6 +53,7 @@ const COSTLY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The batches in flight, and the limit on their bytes.
 #[derive(Debug, Default)]
 pub(super) struct SendWindow {
+    paging: Option<Arc<PagingBudget>>,
     flights: Vec<InFlightBatch>,
     /// The window size derived from the measured latency.
     bytes: u64,
@@ -91,6 +91,7 @@ struct BatchTiming {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WindowCapacity {
     window: u64,
+    window_max: u64,
     used: u64,
     is_shared: bool,
     /// Whether a costly command is in flight, or the pause after one has not ended.
@@ -121,8 +122,8 @@ impl WindowCapacity {
         }
         // Two requests of any size fit, so that one is sent while the other is synced. A command that produces more than
         // the largest window fills it.
-        self.used += match bytes > BYTES_MAX {
-            true => BYTES_MAX,
+        self.used += match bytes > self.window_max {
+            true => self.window_max,
             false => bytes.max(COMMAND_BYTES_MIN).min(self.window.div_ceil(2)),
         };
         true
@@ -134,6 +135,13 @@ impl WindowCapacity {
 }
 
 impl SendWindow {
+    pub(super) fn new(paging: Option<Arc<PagingBudget>>) -> Self {
+        Self {
+            paging,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn costly_pause_end(&self) -> Option<Instant> {
         self.costly_pause_end
     }
@@ -153,9 +161,10 @@ impl SendWindow {
             false => BYTES_MIN.max(backlog_bytes / BACKLOG_SHARE),
         };
         let for_latency = (self.last_latency.as_millis() as u64).saturating_mul(BYTES_PER_MS_MIN);
-        let window = self.bytes.max(bytes_min).max(for_latency).min(BYTES_MAX);
+        let window = self.bytes.max(bytes_min).max(for_latency).min(self.bytes_max());
         WindowCapacity {
             window: if self.is_probing { 1 } else { window },
+            window_max: self.bytes_max(),
             used: self.in_flight_bytes(),
             is_shared,
             is_costly_blocked: self.costly_pause_end.is_some()
@@ -199,6 +208,11 @@ impl SendWindow {
         }
         self.flights = flights;
         self.costly_pause_end.take_if(|end| *end <= now);
+    }
+
+    /// The maximum window size, equal to the log's limit on unsynced bytes.
+    fn bytes_max(&self) -> u64 {
+        MemoryPlan::of(self.paging.as_deref()).log_buffer_bytes()
     }
 
     fn in_flight_bytes(&self) -> u64 {
@@ -249,7 +263,10 @@ impl SendWindow {
             self.bytes = (self.bytes as f64 * factor) as u64;
         } else if used >= window && !self.is_probing {
             let factor = target.div_duration_f64(latency).min(2.0);
-            self.bytes = self.bytes.max((window as f64 * factor) as u64).min(BYTES_MAX);
+            self.bytes = self
+                .bytes
+                .max((window as f64 * factor) as u64)
+                .min(self.bytes_max());
         }
     }
 }
@@ -324,7 +341,7 @@ mod tests {
         cluster.flood(5, 1);
         let slow = cluster.flood(60, 1000);
         assert!(slow[1].0 > 3000 * KIB, "it opens after one slow round");
-        assert!(slow.iter().any(|round| round.0 == BYTES_MAX));
+        assert!(slow.iter().any(|round| round.0 == 16 << 20));
         cluster.flood(21, 1);
         assert!(longest(&cluster.flood(20, 1)) < Duration::from_millis(15));
     }
@@ -337,6 +354,18 @@ mod tests {
             assert_eq!(large, [true, true, false]);
             assert!(capacity.admit(SPARSE_BYTES_MAX, true));
             assert_eq!(capacity.admit(100, false), !is_shared);
+        }
+    }
+
+    #[test]
+    fn large_copies_are_sent_singly_on_small_budget() {
+        for (budget_mib, admits_second) in [(16, false), (128, true)] {
+            let paging = PagingBudget::new(budget_mib << 20, |work| work());
+            let mut capacity = SendWindow::new(Some(paging)).capacity(0, 0, false);
+            assert_eq!(
+                [(); 2].map(|()| capacity.admit(12 << 20, false)),
+                [true, admits_second]
+            );
         }
     }
 

@@ -8,6 +8,10 @@ const MIB: u64 = 1 << 20;
 /// Minimum budget for sizing buffers, which must fit a few maximum-size messages. Below it, only the store shrinks.
 const BUFFERS_BUDGET_BYTES_MIN: u64 = 256 * MIB;
 
+/// Entries on their way to the WAL may take 1/N of the budget within these bounds. The lower one fits two large requests.
+const LOG_BUFFER_SHARE: u64 = 8;
+const LOG_BUFFER_BYTES: (u64, u64) = (4 * MIB, 16 * MIB);
+
 /// A consumer of the memory budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -86,6 +90,11 @@ impl MemoryPlan {
             _ => self.budget_bytes.max(BUFFERS_BUDGET_BYTES_MIN),
         };
         (budget_bytes / 100 * percent).min(bytes_max)
+    }
+
+    /// The limit on proposed entries, and on unsynced ones. These are mostly the same bytes as the queued writes.
+    pub fn log_buffer_bytes(self) -> u64 {
+        (self.budget_bytes / LOG_BUFFER_SHARE).clamp(LOG_BUFFER_BYTES.0, LOG_BUFFER_BYTES.1)
     }
 
     /// The name and the limit of each share.
