@@ -17,8 +17,6 @@ mod writer;
 pub(super) use reader::Reader;
 pub(super) use writer::{BucketBuilder, FileLayout, PageWriter};
 
-use std::hash::Hasher;
-
 pub(super) const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
 
@@ -35,8 +33,13 @@ const FREELIST_PAGE: u16 = 0x10;
 /// The flag of a leaf element that holds a bucket.
 const BUCKET_ELEMENT: u32 = 1;
 
+/// Returns the 64-bit FNV-1a hash of the fields before the checksum.
 fn meta_checksum(meta: &[u8]) -> u64 {
-    let mut hasher = fnv::FnvHasher::default();
-    hasher.write(&meta[..META_BYTES - size_of::<u64>()]);
-    hasher.finish()
+    const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x0100_0000_01b3;
+    meta[..META_BYTES - size_of::<u64>()]
+        .iter()
+        .fold(OFFSET_BASIS, |hash, byte| {
+            (hash ^ u64::from(*byte)).wrapping_mul(PRIME)
+        })
 }
