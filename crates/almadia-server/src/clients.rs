@@ -1,6 +1,6 @@
 //! Accepts client connections, performs TLS handshakes, and limits the number of connections.
 //!
-//! Handshakes run concurrently. At the limit, the oldest is aborted, so that stalled clients cannot lock out others.
+//! Handshakes run concurrently. At the limit, a stalled one is aborted, so that stalled clients cannot lock out others.
 
 mod socket;
 
@@ -8,6 +8,7 @@ use crate::handshakes::PendingHandshakes;
 use crate::listen::{self, BoundListener, ListenError, ListenerProtocol};
 use crate::log_throttle::SharedLogThrottle;
 use crate::transport::{Socket, Transport};
+use almadia_metrics::{Counter, Family, MetricsWriter, Source, metrics};
 use almadia_net::tls::{Acceptor, CLIENT_CERTIFICATE_FLAGS, HandshakeFailure};
 use almadia_net::url::ConfiguredUrl;
 use std::io;
@@ -31,11 +32,28 @@ const BACKLOG_MAX: usize = 128;
 /// Timeout of a TLS handshake, after which the connection is closed.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// Maximum number of concurrent TLS handshakes per listening socket. At the limit, the oldest is aborted.
+/// Maximum number of concurrent TLS handshakes per listening socket. Further ones wait, or abort the oldest.
 pub const HANDSHAKES_MAX: usize = 512;
 
 /// The first byte of a TLS connection: a record of type "handshake".
 const TLS_HANDSHAKE: u8 = 0x16;
+
+const HANDSHAKES_LIMIT: &str = "tls_handshakes";
+const TIMEOUT_LIMIT: &str = "tls_timeout";
+
+metrics! {
+    #[derive(Debug)]
+    struct HandshakeMetrics {
+        aborted: Family<Counter> = Family::new(&["limit"], Counter::default).showing(&[HANDSHAKES_LIMIT, TIMEOUT_LIMIT])
+            => "almadia_client_handshakes_aborted_total", "Total number of client connections that a limit closed before the end of their TLS handshake.";
+    }
+}
+
+impl Source for HandshakeMetrics {
+    fn write(&self, writer: &mut MetricsWriter) {
+        self.write(writer, &[]);
+    }
+}
 
 /// The kind of a listening socket, which determines the services that the API layer exposes on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +72,7 @@ pub struct ClientListener {
     accepted: mpsc::Receiver<ClientStream>,
     give: mpsc::Sender<ClientStream>,
     log_throttle: Arc<SharedLogThrottle>,
+    metrics: Arc<HandshakeMetrics>,
     addresses: Vec<SocketAddr>,
     urls: Vec<(ListenerKind, String)>,
     sockets: Vec<Arc<BoundListener>>,
@@ -95,6 +114,7 @@ impl ClientListener {
             accepted,
             give,
             log_throttle: Arc::new(SharedLogThrottle::default()),
+            metrics: Arc::default(),
             addresses: Vec::new(),
             urls: Vec::new(),
             sockets: Vec::new(),
@@ -144,6 +164,7 @@ impl ClientListener {
                 permits: permits.clone(),
                 give: self.give.clone(),
                 log_throttle: self.log_throttle.clone(),
+                metrics: self.metrics.clone(),
                 entrance,
             };
             let listener = Arc::new(listener);
@@ -162,6 +183,11 @@ impl ClientListener {
     pub fn urls(&self, entrance: ListenerKind) -> Vec<&str> {
         let bound = self.urls.iter().filter(|(bound, _)| *bound == entrance);
         bound.map(|(_, url)| url.as_str()).collect()
+    }
+
+    /// Returns the metrics of the limits on TLS handshakes.
+    pub fn metrics(&self) -> Arc<dyn Source> {
+        self.metrics.clone()
     }
 
     /// Accepts the next connection.
@@ -217,6 +243,7 @@ struct ClientAcceptor {
     permits: Arc<Semaphore>,
     give: mpsc::Sender<ClientStream>,
     log_throttle: Arc<SharedLogThrottle>,
+    metrics: Arc<HandshakeMetrics>,
     entrance: ListenerKind,
 }
 
@@ -233,16 +260,21 @@ impl ClientAcceptor {
                 continue;
             }
             let (door, comer) = (self.clone(), IncomingConnection { socket, peer, permit });
-            match tls.clone() {
+            handshakes.wait_during_burst().await;
+            let aborted = match tls.clone() {
                 None => {
                     if !door.let_in(comer).await {
                         return;
                     }
+                    None
                 }
                 Some(tls) if listener.speaks == ListenerProtocol::Either => {
-                    handshakes.begin(door.tell_apart(tls, comer));
+                    handshakes.begin_from(peer, door.tell_apart(tls, comer))
                 }
-                Some(tls) => handshakes.begin(door.shake_hands(tls, comer)),
+                Some(tls) => handshakes.begin_from(peer, door.shake_hands(tls, comer)),
+            };
+            if let Some(aborted) = aborted {
+                self.note_limit(HANDSHAKES_LIMIT, aborted.from);
             }
         }
     }
@@ -266,7 +298,7 @@ impl ClientAcceptor {
             // It fails only when the listener is gone, and the server with it.
             Ok(Ok(Some(_))) => drop(self.let_in(comer).await),
             Ok(Ok(None) | Err(_)) => debug!(peer = ?comer.peer, "client disconnected without sending data"),
-            Err(_) => debug!(peer = ?comer.peer, "timed out waiting for data from client"),
+            Err(_) => self.note_limit(TIMEOUT_LIMIT, comer.peer),
         }
     }
 
@@ -289,7 +321,17 @@ impl ClientAcceptor {
                 debug!(?peer, "client disconnected during the TLS handshake")
             }
             Ok(Err(failure)) => self.complain(peer, &failure.to_string()),
-            Err(_) => self.complain(peer, "TLS handshake timed out"),
+            Err(_) => self.note_limit(TIMEOUT_LIMIT, peer),
+        }
+    }
+
+    /// Counts a closed connection, and logs it in the same form as the API layer logs its limits.
+    fn note_limit(&self, limit: &str, client: Option<SocketAddr>) {
+        self.metrics.aborted.with(&[limit]).inc();
+        let client = client.map(tracing::field::display);
+        match self.log_throttle.is_due(limit) {
+            true => warn!(client, limit, action = "close", "client reached a limit"),
+            false => debug!(client, limit, action = "close", "client reached a limit"),
         }
     }
 

@@ -112,6 +112,7 @@ async fn serve(
     } = starting;
     let (addresses, others) = (addresses(&clients), others(&clients));
     let (mut config, stopping) = (edge.clone(), stop.clone());
+    config.sources.0.push(clients.metrics());
     let progress = state.clone();
     let member = async move {
         let Ok(MemberHandles { member, who, metrics }) = started.await else {
