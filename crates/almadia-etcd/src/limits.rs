@@ -42,7 +42,7 @@ pub struct Limits {
     pub answer_bytes_max: usize,
     /// Maximum total size of partially received messages (`--max-unfinished-bytes`).
     pub unfinished_bytes_max: usize,
-    /// Maximum average number of cancellations per second and connection (`--max-cancelled-requests`).
+    /// Maximum average number of early cancellations per second and connection (`--max-cancelled-requests`).
     pub cancelled_per_second_max: u32,
 }
 
@@ -60,14 +60,14 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             connections_max: 16 * 1024,
-            streams_max: 100_000,
+            streams_max: 125_000,
             requests_max: 150_000,
             header_timeout: Duration::from_secs(10),
             body_timeout: Duration::from_secs(60),
             idle_timeout: Duration::from_secs(10 * 60),
             header_bytes_max: 64 * 1024,
             watches_max: 500_000,
-            stream_watches_max: 100_000,
+            stream_watches_max: 125_000,
             leases_max: 1_000_000,
             answer_bytes_max: 256 * 1024 * 1024,
             unfinished_bytes_max: 256 * 1024 * 1024,

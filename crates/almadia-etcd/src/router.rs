@@ -90,7 +90,7 @@ impl<B: Backend> ApiService<B> {
             shared: SetOnce::new(),
             startup: status,
             version_json: web::version_json(&config.version, &config.storage_version),
-            connections: ConnectionTable::new(&config.limits, metrics.bounds.clone()),
+            connections: ConnectionTable::new(&config.limits, &metrics),
             stream_limit: StreamLimit::new(config.limits.requests_max, metrics.bounds.clone()),
             metrics,
             tracer,

@@ -212,11 +212,11 @@ fn begin<B: Backend, IO>(
 {
     let table = edge.connections();
     let slot = match io.served() {
-        ServedProtocols::Metrics => table.enter(ConnectionClass::Metrics),
-        ServedProtocols::Grpc => table.enter(ConnectionClass::Clients),
+        ServedProtocols::Metrics => table.enter(ConnectionClass::Metrics, io.address()),
+        ServedProtocols::Grpc => table.enter(ConnectionClass::Clients, io.address()),
         ServedProtocols::Everything | ServedProtocols::Http => table
-            .enter(ConnectionClass::Clients)
-            .or_else(|| table.enter(ConnectionClass::Overflow)),
+            .enter(ConnectionClass::Clients, io.address())
+            .or_else(|| table.enter(ConnectionClass::Overflow, io.address())),
     };
     let Some(slot) = slot else {
         return;

@@ -97,7 +97,7 @@ impl Call {
         let context = shared.borrow();
         // In a block, so that the method's future gets the reader's memory.
         let read = {
-            let connection = self.connection().cloned();
+            let connection = self.activity.clone();
             let bounds = context.message_bounds.clone();
             let mut reader = MessageReader::new(self.encoding, self.body, bounds, connection, true);
             let message = pin!(read_one(&mut reader, || context.is_unauthenticated(&self.caller)));
@@ -146,7 +146,7 @@ impl Call {
     }
 
     fn reader<B>(self, shared: &ServiceContext<B>, is_awaited: bool) -> MessageReader {
-        let connection = self.connection().cloned();
+        let connection = self.activity.clone();
         MessageReader::new(
             self.encoding,
             self.body,

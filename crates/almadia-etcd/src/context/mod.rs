@@ -30,7 +30,7 @@ use crate::config::Config;
 use crate::error::ApiError;
 use crate::http::console::broadcaster::Broadcaster;
 use crate::limits::{HistorySlots, LeaseLimit, PendingGrant, SlotPool};
-use crate::metrics::Metrics;
+use crate::metrics::{Limit, Metrics};
 use crate::proto::etcdserverpb as pb;
 use crate::slow::{self, CompletedRequest, SlowLog};
 use crate::spans::{SpanRecorder, Tracer};
@@ -52,6 +52,9 @@ use tonic::codegen::http::{Request, Response};
 
 /// Maximum number of concurrent snapshot exports in etcd's format; further ones wait.
 const EXPORTS_MAX: usize = 4;
+
+/// Maximum number of pending renewals that all keep-alive streams may have beyond their own; further ones wait.
+const SHARED_RENEWALS_MAX: usize = 8192;
 
 /// State shared by all requests.
 pub(crate) struct ServiceContext<B> {
@@ -76,6 +79,7 @@ pub(crate) struct ServiceContext<B> {
     pub(crate) history_slots: HistorySlots,
     pub(crate) watch_backlog: Arc<TotalBacklog>,
     pub(crate) exports: Arc<Semaphore>,
+    pub(crate) renewals: Arc<Semaphore>,
     /// Broadcasts updates to the open consoles.
     pub(crate) console: Broadcaster,
     slow: Arc<SlowLog>,
@@ -139,6 +143,7 @@ impl<B: Backend> ServiceContext<B> {
             history_slots,
             watch_backlog: Arc::default(),
             exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
+            renewals: Arc::new(Semaphore::new(SHARED_RENEWALS_MAX)),
             console: Broadcaster::default(),
             slow,
             tracer,
@@ -259,6 +264,11 @@ impl<B: Backend> ServiceContext<B> {
                 self.stream_limit
                     .attribute(tenant)
                     .ok_or(ApiError::TooManyRequests)
+                    .inspect_err(|_| {
+                        self.metrics
+                            .limit_actions
+                            .note(Limit::TotalStreams, caller.address)
+                    })
             })
             .transpose()
     }

@@ -10,7 +10,6 @@ use super::{FullBody, GrpcHandler, errors};
 use crate::backend::Backend;
 use crate::context::{Caller, ServiceContext};
 use crate::transport::activity::Activity;
-use crate::transport::activity::in_flight;
 use crate::transport::deadline;
 use crate::transport::message_reader::{Encoding, MessageReader};
 use bytes::BytesMut;
@@ -60,7 +59,7 @@ pub(super) async fn serve<B: Backend>(
     let bytes_max = json_bytes_max(shared.config.message_bytes_max());
     let mut headers = metadata(&parts.headers);
     let caller = Caller::of(&headers, &parts.extensions);
-    let connection = in_flight(&parts.extensions).cloned();
+    let connection = parts.extensions.get().cloned();
     let reader = MessageReader::new(
         Encoding::of(&headers),
         body,

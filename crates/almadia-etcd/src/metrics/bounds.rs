@@ -4,7 +4,14 @@ use crate::transport::activity::CloseReason;
 use almadia_metrics::{Counter, Family, Gauge, metrics};
 
 /// The reason labels of `connections_ended`, in [`CloseReason`] order.
-const ENDINGS: [&str; 5] = ["cancelled", "evicted", "slow_headers", "idle", "untaken"];
+const ENDINGS: [&str; 6] = [
+    "cancelled",
+    "evicted",
+    "slow_headers",
+    "idle",
+    "untaken",
+    "ping_timeout",
+];
 
 metrics! {
     /// Usage and rejection metrics for resource limits. Clones share state.

@@ -7,6 +7,7 @@ mod calls;
 #[cfg(test)]
 mod cost;
 mod latency;
+mod limit_actions;
 mod probes;
 mod requests;
 mod slow;
@@ -15,6 +16,7 @@ mod versions;
 pub(crate) use bounds::LimitMetrics;
 pub(crate) use calls::MethodMetrics;
 pub(crate) use latency::BucketCounts;
+pub(crate) use limit_actions::{Limit, LimitActions};
 pub(crate) use slow::SlowCounters;
 
 use almadia_metrics::{Counter, MetricsWriter, Source, metrics};
@@ -42,6 +44,7 @@ metrics! {
         calls: GrpcCallMetrics;
         versions: ClientVersionMetrics;
         pub(crate) bounds: LimitMetrics;
+        pub(crate) limit_actions: LimitActions;
         pub(crate) probes: ProbeMetrics;
         pub(crate) slow: SlowCounters;
         pub(crate) renewed: Counter
@@ -88,6 +91,7 @@ impl Metrics {
         self.calls.write(writer);
         self.versions.write(writer);
         self.bounds.write(writer, &[]);
+        self.limit_actions.write(writer);
         self.probes.write(writer, &[]);
         self.slow.write(writer, &[]);
     }

@@ -25,6 +25,8 @@ use std::collections::VecDeque;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::task::unconstrained;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::Response;
@@ -36,8 +38,12 @@ const TTL_MAX: i64 = 9_000_000_000;
 /// Maximum attempts to generate an unused lease ID. Even two collisions in a row indicate a broken RNG.
 const DRAWS_MAX: usize = 8;
 
-/// Maximum number of pending renewals per stream, after which backpressure applies.
-const RENEWALS_MAX: usize = 256;
+/// Number of pending renewals that a stream may always have. Further requests wait in its flow-control window.
+const OWN_RENEWALS_MAX: usize = 256;
+
+/// Number of times that a stream may borrow as many again while it waits for the leader. After a leader change each
+/// renewal waits for a log entry, and 256 per entry are too few for 100,000 leases.
+const LOANS_MAX: usize = 15;
 
 /// Dispatches a call; returns `None` for an unknown method.
 pub(crate) async fn serve<B: Backend>(
@@ -354,6 +360,7 @@ fn keep_alive<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Respon
         shared: Arc::clone(shared),
         caller,
         in_flight: VecDeque::new(),
+        loans: Vec::new(),
         failure: None,
         is_over: false,
         wake: WakeFlag::default(),
@@ -377,6 +384,8 @@ struct KeepAliveStream<B> {
     messages: Option<Messages<pb::LeaseKeepAliveRequest>>,
     /// Pending renewals, in request order.
     in_flight: VecDeque<Renewal>,
+    /// Each allows another [`OWN_RENEWALS_MAX`] pending renewals.
+    loans: Vec<OwnedSemaphorePermit>,
     /// An error from the request stream, sent after the responses to earlier requests.
     failure: Option<Status>,
     /// Resolves when the server must terminate the stream.
@@ -391,7 +400,7 @@ struct KeepAliveStream<B> {
 impl<B: Backend> KeepAliveStream<B> {
     /// Reads requests until none is ready or the queue is full.
     fn take_requests(&mut self, context: &mut Context<'_>) {
-        while self.in_flight.len() < RENEWALS_MAX
+        while self.make_room()
             && let Some(messages) = &mut self.messages
         {
             // Created again at each poll: what has been read is kept.
@@ -417,6 +426,30 @@ impl<B: Backend> KeepAliveStream<B> {
         }
     }
 
+    /// Returns whether another renewal may begin, borrowing from the member's allowance if necessary.
+    fn make_room(&mut self) -> bool {
+        let needed = self.in_flight.len() / OWN_RENEWALS_MAX;
+        let is_waiting = matches!(self.in_flight.back(), Some(Renewal::UnderWay(_)));
+        if is_waiting && self.loans.len() < needed.min(LOANS_MAX) {
+            let loan = self
+                .shared
+                .renewals
+                .clone()
+                .try_acquire_many_owned(OWN_RENEWALS_MAX as u32);
+            self.loans.extend(loan);
+        }
+        self.loans.len() >= needed
+    }
+
+    /// Returns the loans that are no longer needed, with their memory.
+    fn repay_loans(&mut self) {
+        let needed = self.in_flight.len() / OWN_RENEWALS_MAX;
+        if needed == 0 && !self.loans.is_empty() {
+            self.in_flight.shrink_to(OWN_RENEWALS_MAX);
+        }
+        self.loans.truncate(needed);
+    }
+
     fn begin(&mut self, lease: i64) {
         if let Some(renewed) = self.shared.renew_at_once(lease) {
             self.in_flight.push_back(Renewal::Done(Ok(renewed)));
@@ -433,15 +466,19 @@ impl<B: Backend> KeepAliveStream<B> {
     fn poll_first(&mut self, context: &mut Context<'_>) -> Poll<KeepAliveResult> {
         if !matches!(self.in_flight.front(), Some(Renewal::Done(_))) {
             for renewal in &mut self.in_flight {
+                // With tokio's budget, each pass over all renewals would advance only 128.
                 if let Renewal::UnderWay(in_flight) = renewal
-                    && let Poll::Ready(renewed) = in_flight.as_mut().poll(context)
+                    && let Poll::Ready(renewed) = pin!(unconstrained(in_flight)).poll(context)
                 {
                     *renewal = Renewal::Done(renewed);
                 }
             }
         }
         match self.in_flight.pop_front() {
-            Some(Renewal::Done(renewed)) => Poll::Ready(renewed),
+            Some(Renewal::Done(renewed)) => {
+                self.repay_loans();
+                Poll::Ready(renewed)
+            }
             Some(first) => {
                 self.in_flight.push_front(first);
                 Poll::Pending

@@ -2,22 +2,20 @@
 //!
 //! [`super::idle_timer`] reads it to decide whether the connection has stalled.
 
+use super::cancellations::{CancellationBucket, CancellationBudget, CancellationCharge};
 use super::client_connection::ClientConnection;
-use super::reset_pause::{ResetThrottle, SharedPauseDeadline};
+use super::reset_pause::{ResetThrottle, SharedResetBudget};
+use crate::metrics::{Limit, LimitActions};
 use almadia_member::ClientId;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tonic::codegen::http::Extensions;
 
 /// The first bytes of every HTTP/2 connection (RFC 9113, section 3.4).
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-
-/// Minimum request age at which a cancellation is treated as an expired deadline and is exempt from the rate limit.
-/// Such cancellations are bounded by the number of in-flight requests. Counting them would make a stalled member
-/// disconnect its clients' watches too.
-const WAITED_MIN: Duration = Duration::from_secs(1);
 
 /// The counters of one connection. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -32,9 +30,16 @@ struct Inner {
     preface: AtomicUsize,
     /// Number of requests whose headers have been received.
     begun: AtomicU64,
-    /// The client's remaining cancellation budget; `None` if unlimited.
-    cancellable: Option<Mutex<CancellationBucket>>,
-    last_pause: SharedPauseDeadline,
+    /// Number of HTTP/2 streams that are open, and of those that have ever had a response.
+    open_streams: AtomicU32,
+    responses: AtomicU64,
+    /// `None` if cancellations are unlimited.
+    cancellable: Option<Mutex<CancellationBudget>>,
+    reset_budget: SharedResetBudget,
+    /// Early cancellations beyond the member's allowance that the connection's throttle has not seen yet.
+    excess_resets: AtomicUsize,
+    limit_actions: Option<LimitActions>,
+    address: Option<SocketAddr>,
     in_flight: InFlightRequests,
     connection: ClientConnection,
     over: OnceLock<CloseReason>,
@@ -54,28 +59,20 @@ pub(crate) enum CloseReason {
     Idle,
     /// The client stopped reading responses.
     Untaken,
+    /// The client did not respond to a ping.
+    PingTimeout,
 }
 
-/// A token bucket.
-#[derive(Debug)]
-struct CancellationBucket {
-    left: f64,
-    max: f64,
-    per_second: f64,
-    since: Instant,
-}
-
-impl CancellationBucket {
-    /// Takes a token; returns false if the bucket is empty.
-    fn take(&mut self, now: Instant) -> bool {
-        let grown = now.saturating_duration_since(self.since).as_secs_f64() * self.per_second;
-        self.left = (self.left + grown).min(self.max) - 1.0;
-        self.since = now;
-        self.left >= 0.0
-    }
-
-    fn give_back(&mut self) {
-        self.left += 1.0;
+impl From<CloseReason> for Limit {
+    fn from(reason: CloseReason) -> Self {
+        match reason {
+            CloseReason::Cancelled => Self::Cancellations,
+            CloseReason::Evicted => Self::ConnectionEvicted,
+            CloseReason::SlowHeaders => Self::HeaderTimeout,
+            CloseReason::Idle => Self::IdleTimeout,
+            CloseReason::Untaken => Self::UnreadConnection,
+            CloseReason::PingTimeout => Self::PingTimeout,
+        }
     }
 }
 
@@ -90,20 +87,27 @@ pub(super) struct ActivitySnapshot {
 }
 
 impl Activity {
-    /// Creates counters that allow `per_second` cancellations per second, plus a `burst`.
-    pub(super) fn limited(per_second: u32, burst: u32, last_pause: SharedPauseDeadline) -> Self {
-        let max = f64::from(per_second) + f64::from(burst);
-        let bucket = CancellationBucket {
-            left: max,
-            max,
-            per_second: f64::from(per_second),
-            since: Instant::now(),
-        };
+    /// Creates the counters of a connection from `address` that is subject to limits.
+    pub(super) fn limited(
+        address: Option<SocketAddr>,
+        cancellations: CancellationBucket,
+        reset_budget: SharedResetBudget,
+        limit_actions: LimitActions,
+    ) -> Self {
         Self(Arc::new(Inner {
-            cancellable: Some(Mutex::new(bucket)),
-            last_pause,
+            cancellable: Some(Mutex::new(CancellationBudget::new(cancellations))),
+            reset_budget,
+            limit_actions: Some(limit_actions),
+            address,
             ..Inner::default()
         }))
+    }
+
+    /// Counts and logs the action of a limit on this connection.
+    pub(crate) fn note_limit(&self, limit: Limit) {
+        if let Some(actions) = &self.0.limit_actions {
+            actions.note(limit, self.0.address);
+        }
     }
 
     /// Records received bytes.
@@ -120,23 +124,45 @@ impl Activity {
         }
     }
 
-    /// Counts cancelled requests and streams, and closes the connection if they exceed the rate limit.
-    pub(crate) fn note_resets(&self, count: usize) {
-        let Some(cancellable) = self.0.cancellable.as_ref().filter(|_| count > 0) else {
-            return;
-        };
-        let (now, mut bucket) = (
-            Instant::now(),
-            cancellable.lock().unwrap_or_else(PoisonError::into_inner),
-        );
-        if (0..count).any(|_| !bucket.take(now)) {
+    /// Counts a new HTTP/2 stream, and returns the number of open ones.
+    pub(super) fn open_stream(&self) -> u32 {
+        self.0.open_streams.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    pub(super) fn close_stream(&self) {
+        self.0.open_streams.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn note_response(&self) {
+        self.0.responses.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Charges an early cancellation, which may pause or close the connection.
+    pub(super) fn note_early_cancellation(&self) {
+        let Some(budget) = &self.0.cancellable else { return };
+        let (responses, now) = (self.0.responses.load(Ordering::Relaxed), Instant::now());
+        let charge = budget
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .charge(responses, now);
+        if charge == CancellationCharge::OverLimit {
             self.end(CloseReason::Cancelled);
+        } else if charge == CancellationCharge::WithinLimit && !self.0.reset_budget.take(now) {
+            self.0.excess_resets.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the number of early cancellations beyond the member's allowance since the last call.
+    pub(super) fn take_excess_resets(&self) -> usize {
+        match self.0.excess_resets.load(Ordering::Relaxed) {
+            0 => 0,
+            _ => self.0.excess_resets.swap(0, Ordering::Relaxed),
         }
     }
 
     /// Returns the throttle for stream resets, which is coordinated across connections.
     pub(super) fn reset_pause(&self) -> ResetThrottle {
-        ResetThrottle::new(self.0.last_pause.clone())
+        ResetThrottle::new(self.0.reset_budget.clone())
     }
 
     /// Records sent bytes.
@@ -167,14 +193,8 @@ impl Activity {
         &self.0.in_flight
     }
 
-    /// Counts a request as in flight until the guard is dropped. If it has no response by then, it counts as cancelled.
-    pub(super) fn begin(&self) -> RequestGuard {
+    pub(super) fn note_request(&self) {
         self.0.begun.fetch_add(1, Ordering::Relaxed);
-        RequestGuard {
-            activity: self.clone(),
-            at: Instant::now(),
-            is_answered: false,
-        }
     }
 
     /// Signals the connection's task to close the connection. Only the first reason is recorded.
@@ -201,37 +221,6 @@ impl Activity {
             begun: load(&self.0.begun),
             is_working: self.0.in_flight.is_any(),
             is_http2: self.is_http2(),
-        }
-    }
-}
-
-/// A request in flight.
-#[derive(Debug)]
-pub(super) struct RequestGuard {
-    activity: Activity,
-    at: Instant,
-    is_answered: bool,
-}
-
-impl RequestGuard {
-    pub(super) fn is_answered(&mut self) {
-        self.is_answered = true;
-    }
-}
-
-impl Drop for RequestGuard {
-    fn drop(&mut self) {
-        if self.is_answered {
-            return;
-        }
-        let Some(cancellable) = &self.activity.0.cancellable else {
-            return;
-        };
-        if self.at.elapsed() >= WAITED_MIN {
-            cancellable
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .give_back();
         }
     }
 }

@@ -4,6 +4,7 @@
 //! memory. If the client stops reading, the response is dropped after a timeout. If the whole connection has stalled,
 //! it is closed.
 
+use crate::metrics::Limit;
 use crate::transport::activity::{Activity, CloseReason};
 use crate::transport::response_budget::ResponsePermit;
 use crate::transport::wire::{
@@ -116,8 +117,15 @@ async fn watch_over(
         let Some(untaken) = untaken.upgrade() else { return };
         let written = connection.as_ref().map(Activity::written);
         let now = (taken.load(Ordering::Relaxed), written);
-        if now.0 == last.0 {
-            untaken.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if now.0 == last.0
+            && untaken
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .take()
+                .is_some()
+            && let Some(connection) = &connection
+        {
+            connection.note_limit(Limit::UnreadResponse);
         }
         if let Some(connection) = connection.as_ref().filter(|_| now == last) {
             connection.end(CloseReason::Untaken);

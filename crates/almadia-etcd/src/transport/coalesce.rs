@@ -7,14 +7,16 @@
 //! a flush writes immediately so that a sequential client is not delayed. A full frame is the exception, because the
 //! rest of a large response follows it.
 //!
-//! Writes never wait for a timer, but reads do when a client resets many streams. While the socket is writable, bytes
+//! Writes never wait for a timer, but reads do during a flood of cancellations. While the socket is writable, bytes
 //! are buffered for at most one poll. At [`BUFFER_BYTES_MAX`], a write goes to the socket immediately, and blocks if
 //! the socket is full. Shutdown flushes the buffer first.
 
-use crate::transport::activity::Activity;
+use crate::metrics::Limit;
+use crate::transport::activity::{Activity, PREFACE};
+use crate::transport::frame_scanner::{HeaderScanner, ScannedFrame};
+use crate::transport::http2::limit_of_sent;
 use crate::transport::request_kind;
-use crate::transport::reset_pause::ResetThrottle;
-use crate::transport::resets::ResetScanner;
+use crate::transport::reset_pause::{RESETS_AT_ONCE, ResetThrottle};
 
 pub use crate::transport::activity::{InFlightRequests, WorkGuard};
 use bytes::BytesMut;
@@ -42,6 +44,11 @@ const FRAME_BYTES: usize = 16 * 1024;
 /// receive window before any request is counted against the memory budget.
 const READ_BYTES_PER_TURN: usize = 256 * 1024;
 
+/// What a frame adds to the bytes of a turn. h2 thus buffers at most 1024 DATA frames of unfinished requests, and each
+/// turn's resets are charged before more are read.
+const DATA_COST_BYTES: usize = 256;
+const RESET_COST_BYTES: usize = READ_BYTES_PER_TURN / RESETS_AT_ONCE;
+
 /// Number of flushes for which a connection is considered busy after it had concurrent requests.
 const BUSY_FLUSHES: u32 = 64;
 
@@ -49,31 +56,35 @@ const BUSY_FLUSHES: u32 = 64;
 #[derive(Debug)]
 pub struct Coalesced<IO> {
     io: IO,
-    /// Bytes read from the socket but not yet delivered, because of protocol detection or reset throttling.
+    /// Bytes read from the socket but not yet delivered, because of protocol detection or the end of a turn.
     unread: BytesMut,
     /// Bytes read since the task last yielded for [`READ_BYTES_PER_TURN`].
     read_bytes: usize,
+    /// Set between two turns of reading.
+    next_read: Option<Arc<TurnWaker>>,
     buffer: Vec<u8>,
     /// Bytes at the front of `buffer` that have already been written to the socket.
     written: usize,
     /// Whether a flush is pending.
     due: bool,
-    turn: Arc<FlushWaker>,
+    turn: Arc<TurnWaker>,
     activity: Activity,
     /// Number of flushes remaining until the connection is no longer considered busy.
     busy_flushes: u32,
-    resets: ResetScanner,
+    /// Both are set once the connection is known to be HTTP/2.
+    incoming: Option<HeaderScanner>,
+    outgoing: Option<HeaderScanner>,
     reset_pause: ResetThrottle,
 }
 
-/// Wakes the connection's task after the runtime has run the tasks that were ready at the time of the flush.
+/// Wakes the connection's task after the runtime has run the tasks that are ready.
 #[derive(Debug, Default)]
-struct FlushWaker {
+struct TurnWaker {
     has_come: AtomicBool,
     task: Mutex<Option<Waker>>,
 }
 
-impl Wake for FlushWaker {
+impl Wake for TurnWaker {
     fn wake(self: Arc<Self>) {
         self.has_come.store(true, Ordering::Release);
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -83,7 +94,7 @@ impl Wake for FlushWaker {
     }
 }
 
-impl FlushWaker {
+impl TurnWaker {
     /// Schedules a wake-up of the current task, with `has_come` set, after all other ready tasks have run.
     ///
     /// Polling tokio's yield future once achieves this without notifying another worker thread, which would cost a
@@ -106,12 +117,14 @@ impl<IO> Coalesced<IO> {
             io,
             unread: BytesMut::new(),
             read_bytes: 0,
+            next_read: None,
             buffer: Vec::new(),
             written: 0,
             due: false,
             turn: Arc::default(),
             busy_flushes: 0,
-            resets: ResetScanner::default(),
+            incoming: None,
+            outgoing: None,
             reset_pause: activity.reset_pause(),
             activity,
         }
@@ -129,6 +142,55 @@ impl<IO: AsyncRead + Unpin> Coalesced<IO> {
                 return Ok(false);
             }
         }
+    }
+
+    /// Reads ahead until the protocol is known, and returns whether it is HTTP/2. Call it before any read or write.
+    pub(super) async fn detect_http2(&mut self) -> io::Result<bool> {
+        while !self.unread.starts_with(PREFACE) {
+            if !PREFACE.starts_with(&self.unread) || self.io.read_buf(&mut self.unread).await? == 0 {
+                return Ok(false);
+            }
+        }
+        self.incoming = Some(HeaderScanner::after(PREFACE.len()));
+        self.outgoing = Some(HeaderScanner::after(0));
+        Ok(true)
+    }
+
+    /// Polls until the connection may read. After a full turn, the task must really have yielded: h2 reads again for
+    /// each stream that it accepts.
+    fn poll_read_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.read_bytes >= READ_BYTES_PER_TURN {
+            self.read_bytes = 0;
+            self.next_read.insert(Arc::default()).ask(cx);
+            return Poll::Pending;
+        }
+        self.next_read
+            .take_if(|turn| turn.has_come.load(Ordering::Acquire));
+        if self.next_read.is_some() {
+            return Poll::Pending;
+        }
+        ready!(self.reset_pause.poll_allowed(cx));
+        if self.reset_pause.note(self.activity.take_excess_resets()) {
+            self.activity.note_limit(Limit::TotalCancellations);
+        }
+        self.reset_pause.poll_allowed(cx)
+    }
+
+    /// Charges the frames in `read` to the current turn, and returns the bytes that must wait for the next one.
+    fn charge_frames<'a>(&mut self, mut read: &'a [u8]) -> &'a [u8] {
+        let Some(scanner) = &mut self.incoming else {
+            return &[];
+        };
+        while self.read_bytes < READ_BYTES_PER_TURN
+            && let Some(frame) = scanner.scan(&mut read)
+        {
+            self.read_bytes += match frame {
+                ScannedFrame::Data => DATA_COST_BYTES,
+                ScannedFrame::Reset(_) => RESET_COST_BYTES,
+                ScannedFrame::GoAway(..) | ScannedFrame::Malformed => 0,
+            };
+        }
+        read
     }
 
     fn poll_io(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
@@ -167,6 +229,15 @@ impl<IO: AsyncWrite + Unpin> Coalesced<IO> {
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
+    /// Reports the streams and connections that h2 ends by itself.
+    fn note_sent_errors(&mut self, mut sent: &[u8]) {
+        while let Some(frame) = self.outgoing.as_mut().and_then(|scanner| scanner.scan(&mut sent)) {
+            if let Some(limit) = limit_of_sent(frame) {
+                self.activity.note_limit(limit);
+            }
+        }
+    }
+
     fn has_room(&self) -> bool {
         self.buffer.len() < BUFFER_BYTES_MAX
     }
@@ -184,17 +255,10 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalesced<IO> {
                 return Poll::Ready(Err(error));
             }
         }
-        if self.read_bytes >= READ_BYTES_PER_TURN {
-            self.read_bytes = 0;
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        let resets_max = ready!(self.reset_pause.poll_allowed(cx));
+        ready!(self.poll_read_turn(cx));
         let before = into.filled().len();
         ready!(self.poll_io(cx, into))?;
-        // One read may hold hundreds of resets, each of which costs a task: those beyond the bound wait for the pause.
-        let mut later = &into.filled()[before..];
-        let resets = self.resets.count(&mut later, resets_max);
+        let later = self.charge_frames(&into.filled()[before..]);
         if !later.is_empty() {
             let rest = std::mem::replace(&mut self.unread, later.into());
             self.unread.extend_from_slice(&rest);
@@ -202,8 +266,6 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalesced<IO> {
         }
         self.activity.note_read(&into.filled()[before..]);
         self.read_bytes += into.filled().len() - before;
-        self.reset_pause.note(resets);
-        self.activity.note_resets(resets);
         Poll::Ready(Ok(()))
     }
 }
@@ -220,6 +282,7 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Coalesced<IO> {
             self.buffer.reserve_exact(room);
         }
         self.buffer.extend_from_slice(&bytes[..count]);
+        self.note_sent_errors(&bytes[..count]);
         Poll::Ready(Ok(count))
     }
 

@@ -3,9 +3,9 @@
 use super::*;
 use crate::limits::Limits;
 use crate::metrics::Metrics;
-use crate::transport::activity::PREFACE;
 use crate::transport::connection_table::{ConnectionClass, ConnectionTable};
-use crate::transport::reset_pause::{COUNTED_FOR, PAUSE_MIN, PAUSES_APART, RESETS_AT_ONCE};
+use crate::transport::reset_pause::PAUSE_MIN;
+use futures_util::FutureExt as _;
 use proptest::prelude::*;
 use std::task::Waker;
 use std::time::Duration;
@@ -252,58 +252,38 @@ proptest! {
     }
 }
 
-/// The frame that resets stream 1.
-const RESET: [u8; 13] = [0, 0, 4, 3, 0, 0, 0, 0, 1, 0, 0, 0, 8];
-
-/// Reads from a connection that has received this number of resets.
-async fn read_resets(resets: usize, activity: Activity) {
-    let sent = [PREFACE, &RESET.repeat(resets)].concat();
-    let (mut client, socket) = tokio::io::duplex(sent.len());
-    client.write_all(&sent).await.unwrap();
-    let mut received = vec![0; sent.len()];
-    let mut connection = Coalesced::new(socket, activity);
-    connection.read_exact(&mut received).await.unwrap();
-    assert_eq!(received, sent);
-}
-
-/// Each forwarded reset occupies a task until the pause ends, so the limit must also hold within a single read.
+/// This bounds h2's memory for small frames, and for streams that are reset before they are accepted.
 #[tokio::test(start_paused = true)]
-async fn read_stops_at_reset_limit() {
-    let begun = Instant::now();
-    read_resets(10 * RESETS_AT_ONCE + 1, Activity::default()).await;
-    assert_eq!(begun.elapsed(), 10 * PAUSE_MIN);
-}
-
-/// With independent pauses, 25 connections could keep more than a core busy.
-#[tokio::test(start_paused = true)]
-async fn reset_rate_is_limited_across_connections() {
-    for count in [10, 25, 250] {
-        let table = ConnectionTable::new(&Limits::default(), Metrics::default().bounds);
-        let slots: Vec<_> = (0..count)
-            .map(|_| table.enter(ConnectionClass::Clients).unwrap())
-            .collect();
-        let begun = Instant::now();
-        let floods = slots
-            .iter()
-            .map(|slot| read_resets(10 * RESETS_AT_ONCE + 1, slot.activity().clone()));
-        floods.collect::<tokio::task::JoinSet<()>>().join_all().await;
-        assert_eq!(
-            begun.elapsed(),
-            PAUSE_MIN + (10 * count - 1) * PAUSES_APART,
-            "{count} connections"
-        );
+async fn one_poll_reads_a_bounded_number_of_frames() {
+    for (kind, frames_max) in [(0, 1024), (3, RESETS_AT_ONCE)] {
+        let frame = [0, 0, 4, kind, 0, 0, 0, 0, 1, 0, 0, 0, 8];
+        let sent = [PREFACE, &frame.repeat(5000)].concat();
+        let (mut client, socket) = tokio::io::duplex(sent.len());
+        client.write_all(&sent).await.unwrap();
+        drop(client);
+        let (mut connection, mut received) = (Coalesced::new(socket, Activity::default()), Vec::new());
+        assert!(connection.detect_http2().await.unwrap());
+        for _ in 0..10 {
+            assert!(connection.read_to_end(&mut received).now_or_never().is_none());
+        }
+        assert!(received.len() <= PREFACE.len() + frames_max * frame.len());
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        connection.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, sent);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn occasional_resets_are_not_throttled() {
-    let (mut client, socket) = tokio::io::duplex(PREFACE.len());
-    let mut connection = Coalesced::new(socket, Activity::default());
-    for frame in std::iter::once(PREFACE).chain([RESET.as_slice(); 10 * RESETS_AT_ONCE]) {
-        client.write_all(frame).await.unwrap();
-        let sent = Instant::now();
-        connection.read_exact(&mut vec![0; frame.len()]).await.unwrap();
-        assert_eq!(sent.elapsed(), Duration::ZERO);
-        tokio::time::sleep(COUNTED_FOR / 50).await;
+async fn early_cancellations_pause_their_connection_only_beyond_the_allowance() {
+    let table = ConnectionTable::new(&Limits::default(), &Metrics::default());
+    for (count, pauses) in [(10_000, 0), (10_000, 0), (10_000, 1), (0, 0)] {
+        let slot = table.enter(ConnectionClass::Clients, None).unwrap();
+        (0..count).for_each(|_| slot.activity().note_early_cancellation());
+        let (mut connection, begun) = (
+            Coalesced::new(tokio::io::empty(), slot.activity().clone()),
+            Instant::now(),
+        );
+        assert_eq!(connection.read(&mut [0]).await.unwrap(), 0);
+        assert_eq!(begun.elapsed(), pauses * PAUSE_MIN);
     }
 }

@@ -2,23 +2,25 @@
 //!
 //! Request handling is delegated to the router. See docs/internals/limits.md for the connection limits.
 
-use super::activity::{Activity, CloseReason, RequestGuard};
+use super::activity::{Activity, CloseReason};
 use super::authority::AuthorityFilter;
 use super::connection_table::ConnectionSlot;
 use super::half_close::{HalfClosable, PendingResponse, PendingResponses};
+use super::http2::Http2Server;
 use super::idle_timer::IdleTimer;
 use super::linger::LingeringStream;
 use super::request_kind::{is_open_ended, is_probe};
 use super::stream_limit::StreamLimit;
 use crate::config::Config;
 use crate::error::ApiError;
+use crate::metrics::Limit;
 use crate::transport::coalesce::Coalesced;
 use crate::transport::connection_info::{CertificateName, RemoteAddress};
 use crate::transport::wire::is_grpc;
 use hyper::body::Incoming;
+use hyper::server::conn::http1;
 use hyper::service::Service;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
 use std::convert::Infallible;
 use std::future::ready;
 use std::net::SocketAddr;
@@ -28,6 +30,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
@@ -35,16 +38,6 @@ use tonic::codegen::http;
 
 /// Minimum size of the HTTP/1 read buffer, which must fit the largest headers.
 const HTTP1_BUFFER_BYTES_MIN: usize = 8 * 1024;
-
-/// Size of the HTTP/2 send buffer per stream, which fits a few chunks of a large response.
-const SEND_BUFFER_BYTES: usize = 64 * 1024;
-
-/// Maximum number of streams reset before they are accepted. `--max-cancelled-requests` limits all cancellations, so
-/// this raises the library's default of 20 above the number of resets that one read can deliver.
-const UNSEEN_RESETS_MAX: usize = 4096;
-
-/// Maximum number of stream errors that a client may cause during a connection's lifetime.
-const STREAM_ERRORS_MAX: usize = 10_000;
 
 /// Maximum time for which a handshake is delayed during startup. The client can use another member meanwhile.
 const HELD_MAX: Duration = Duration::from_secs(5);
@@ -59,7 +52,8 @@ const FIRST_WORDS_PAUSE: Duration = Duration::from_millis(5);
 /// Settings and limits that all connections share.
 #[derive(Clone)]
 pub(crate) struct ConnectionSettings {
-    builder: auto::Builder<StreamLimit>,
+    http1: http1::Builder,
+    http2: Http2Server,
     stream_limit: StreamLimit,
     header_bytes_max: usize,
     header_timeout: Duration,
@@ -71,32 +65,18 @@ impl ConnectionSettings {
     /// Builds the protocol settings from the configuration.
     pub(crate) fn new(config: &Config, stream_limit: StreamLimit) -> Self {
         let limits = &config.limits;
-        let mut builder = auto::Builder::new(stream_limit.clone());
+        let mut http1 = http1::Builder::new();
         let header_bytes = usize::try_from(limits.header_bytes_max).unwrap_or(usize::MAX);
         // Slow headers are cut by `IdleTimer`: hyper's own timer would also close a connection that rests between requests.
-        builder
-            .http1()
+        http1
             .timer(TokioTimer::new())
             .header_read_timeout(None)
             // Otherwise hyper copies each frame into a buffer that is outside the memory budget and never shrinks.
             .writev(true)
             .max_buf_size(header_bytes.max(HTTP1_BUFFER_BYTES_MIN));
-        // The stream window fits one message of the maximum size, and the connection window fits two.
-        let window = u32::try_from(config.message_bytes_max()).unwrap_or(u32::MAX >> 1);
-        builder
-            .http2()
-            .timer(TokioTimer::new())
-            .max_concurrent_streams(limits.streams_max)
-            .max_pending_accept_reset_streams(UNSEEN_RESETS_MAX)
-            .max_local_error_reset_streams(STREAM_ERRORS_MAX)
-            .max_header_list_size(limits.header_bytes_max)
-            .max_send_buf_size(SEND_BUFFER_BYTES)
-            .initial_stream_window_size(window)
-            .initial_connection_window_size(window.saturating_mul(2))
-            .keep_alive_interval(config.keepalive_interval)
-            .keep_alive_timeout(config.keepalive_timeout);
         Self {
-            builder,
+            http1,
+            http2: Http2Server::new(config, stream_limit.clone()),
             stream_limit,
             header_bytes_max: header_bytes,
             header_timeout: limits.header_timeout,
@@ -118,16 +98,7 @@ impl ConnectionSettings {
     {
         let activity = slot.activity().clone();
         let lingers = Arc::new(AtomicBool::new(false));
-        let io = AuthorityFilter::new(
-            LingeringStream::new(io, Arc::clone(&lingers)),
-            self.header_bytes_max,
-        );
-        let io = HalfClosable::new(
-            io,
-            requests.pending.clone(),
-            activity.clone(),
-            self.half_close_timeout,
-        );
+        let drain = Notify::new();
         let is_overflow = slot.is_overflow();
         let stop = async {
             match is_overflow {
@@ -135,7 +106,7 @@ impl ConnectionSettings {
                 false => stop.await,
             }
         };
-        let mut connection = pin!(self.builder.serve_connection(TokioIo::new(io), requests));
+        let mut connection = pin!(self.serve_protocol(io, requests, lingers.clone(), &drain));
         let mut timer = IdleTimer::new(self.header_timeout, self.idle_timeout, Instant::now().into_std());
         let (mut stop, mut is_asked_to_end) = (pin!(after_first_words(stop, &activity)), false);
         let mut ended = pin!(activity.ended());
@@ -143,34 +114,70 @@ impl ConnectionSettings {
         loop {
             tokio::select! {
                 biased;
-                result = connection.as_mut() => {
-                    if let Err(error) = result {
-                        tracing::debug!(%error, "client connection failed");
-                    }
-                    return;
-                }
+                limit = connection.as_mut() => return limit.into_iter().for_each(|limit| activity.note_limit(limit)),
                 why = &mut ended => return slot.ended(why),
                 () = &mut stop, if !is_asked_to_end => {
                     is_asked_to_end = true;
                     // An HTTP/1 client sends nothing after its request, and its pool may not notice the close.
                     lingers.store(activity.seen().is_http2, Ordering::Relaxed);
-                    connection.as_mut().graceful_shutdown();
+                    drain.notify_one();
                 }
                 () = look.as_mut() => {
                     let now = Instant::now().into_std();
                     match timer.look(activity.seen(), now) {
                         // A graceful shutdown was already requested and has not completed.
-                        Some(why) if is_asked_to_end || why == CloseReason::SlowHeaders => return slot.ended(why),
+                        Some(_) if is_asked_to_end => return,
+                        Some(why @ CloseReason::SlowHeaders) => return slot.ended(why),
                         Some(why) => {
                             is_asked_to_end = true;
                             slot.ended(why);
-                            connection.as_mut().graceful_shutdown();
+                            drain.notify_one();
                         }
                         None => slot.note_quiet_since(timer.quiet_since()),
                     }
                     look.as_mut().reset(Instant::from_std(now + timer.pause()));
                 }
             }
+        }
+    }
+
+    /// Detects the protocol and serves it. Returns the limit for which hyper has closed the connection, if any.
+    /// [`Coalesced`] reports those of h2.
+    async fn serve_protocol(
+        &self,
+        mut io: Coalesced<impl AsyncRead + AsyncWrite + Unpin + Send + 'static>,
+        requests: ConnectionService,
+        lingers: Arc<AtomicBool>,
+        drain: &Notify,
+    ) -> Option<Limit> {
+        let (activity, client) = (requests.activity.clone(), requests.from);
+        let is_http2 = tokio::select! {
+            biased;
+            is_http2 = io.detect_http2() => is_http2.ok()?,
+            () = drain.notified() => return None,
+        };
+        // Both are boxed, so that a connection has only the memory of its own protocol.
+        if is_http2 {
+            let io = AuthorityFilter::new(LingeringStream::new(io, lingers), self.header_bytes_max);
+            let error = Box::pin(self.http2.serve(io, requests, &activity, drain.notified()))
+                .await
+                .err()?;
+            tracing::debug!(?client, %error, "client connection failed");
+            return None;
+        }
+        let io = HalfClosable::new(io, requests.pending.clone(), activity, self.half_close_timeout);
+        let mut connection = Box::pin(self.http1.serve_connection(TokioIo::new(io), requests));
+        let error = loop {
+            tokio::select! {
+                biased;
+                result = &mut connection => break result.err()?,
+                () = drain.notified() => connection.as_mut().graceful_shutdown(),
+            }
+        };
+        tracing::debug!(?client, %error, "client connection failed");
+        match error.is_parse_too_large() {
+            true => Some(Limit::HeaderSize),
+            false => error.is_parse().then_some(Limit::Protocol),
         }
     }
 }
@@ -199,8 +206,16 @@ pub(crate) async fn admit<IO: AsyncRead + Unpin>(
         biased;
         () = started, if !slot.is_overflow() => true,
         () = speaks_http => true,
-        _ = slot.activity().ended() => false,
-        () = tokio::time::sleep(held_max) => false,
+        why = slot.activity().ended() => {
+            slot.ended(why);
+            false
+        }
+        () = tokio::time::sleep(held_max) => {
+            if !slot.is_overflow() {
+                slot.activity().note_limit(Limit::Startup);
+            }
+            false
+        }
     }
 }
 
@@ -250,27 +265,21 @@ impl ConnectionService {
             certificate,
         }
     }
-}
 
-impl Service<http::Request<Incoming>> for ConnectionService {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = ActiveRequest;
-
-    fn call(&self, mut request: http::Request<Incoming>) -> ActiveRequest {
-        let begun = self.activity.begin();
+    /// Admits a request and passes it to the handler.
+    pub(super) fn begin(&self, mut request: http::Request<Body>) -> ActiveRequest {
+        self.activity.note_request();
         if self.is_overflow && !is_probe(&request) {
             self.activity.end(CloseReason::Evicted);
             return ActiveRequest {
-                begun,
                 pending: None,
                 answer: Box::pin(std::future::pending()),
             };
         }
         let is_http2 = request.version() == http::Version::HTTP_2;
         if is_http2 && self.stream_limit.refuses(|| is_probe(&request)) {
+            self.activity.note_limit(Limit::TotalStreams);
             return ActiveRequest {
-                begun,
                 pending: None,
                 answer: Box::pin(ready(Ok(refusal(is_grpc(&request))))),
             };
@@ -284,10 +293,19 @@ impl Service<http::Request<Incoming>> for ConnectionService {
             extensions.insert(name.clone());
         }
         ActiveRequest {
-            begun,
             pending: (!is_http2 && !is_open_ended(&request)).then(|| self.pending.begin()),
-            answer: (self.handler)(request.map(Body::new)),
+            answer: (self.handler)(request),
         }
+    }
+}
+
+impl Service<http::Request<Incoming>> for ConnectionService {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = ActiveRequest;
+
+    fn call(&self, request: http::Request<Incoming>) -> ActiveRequest {
+        self.begin(request.map(Body::new))
     }
 }
 
@@ -302,7 +320,6 @@ fn refusal(is_grpc: bool) -> http::Response<Body> {
 
 /// A request that is being served.
 pub(crate) struct ActiveRequest {
-    begun: RequestGuard,
     pending: Option<PendingResponse>,
     answer: ResponseFuture,
 }
@@ -312,7 +329,6 @@ impl Future for ActiveRequest {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let Ok(response) = std::task::ready!(self.answer.as_mut().poll(context));
-        self.begun.is_answered();
         Poll::Ready(Ok(match self.pending.take() {
             Some(pending) => response.map(|body| pending.until_end_of(body)),
             None => response,

@@ -1,16 +1,15 @@
 //! Tracks the open connections and evicts the one that is idle for longest.
 
 use super::activity::{Activity, CloseReason};
-use super::reset_pause::SharedPauseDeadline;
+use super::cancellations::CancellationBucket;
+use super::reset_pause::SharedResetBudget;
 use crate::limits::Limits;
-use crate::metrics::LimitMetrics;
+use crate::metrics::{Limit, LimitActions, LimitMetrics, Metrics};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
-
-/// Minimum interval between warnings about the connection limit.
-const WARNING_PAUSE: Duration = Duration::from_secs(60);
+use std::time::Instant;
 
 /// Connection limit for each of [`ConnectionClass::Metrics`] and [`ConnectionClass::Overflow`]. It is below the listeners' limit, so that a
 /// new connection can be accepted and evict an idle one.
@@ -35,10 +34,11 @@ struct Inner {
     connections_max: usize,
     cancelled_per_second: u32,
     cancelled_burst: u32,
-    last_pause: SharedPauseDeadline,
+    reset_budget: SharedResetBudget,
     began: Instant,
     open: Mutex<OpenConnections>,
     metrics: LimitMetrics,
+    limit_actions: LimitActions,
 }
 
 #[derive(Debug, Default)]
@@ -48,7 +48,6 @@ struct OpenConnections {
     past: (u64, u64),
     /// The connections of each [`ConnectionClass`], keyed by connection ID.
     pools: [BTreeMap<u64, Entry>; 3],
-    warned: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -68,21 +67,22 @@ pub(crate) struct ConnectionSlot {
 }
 
 impl ConnectionTable {
-    pub(crate) fn new(limits: &Limits, metrics: LimitMetrics) -> Self {
+    pub(crate) fn new(limits: &Limits, metrics: &Metrics) -> Self {
         Self(Arc::new(Inner {
             connections_max: limits.connections_max,
             cancelled_per_second: limits.cancelled_per_second_max,
             cancelled_burst: limits.cancelled_at_once_max(),
-            last_pause: SharedPauseDeadline::default(),
+            reset_budget: SharedResetBudget::default(),
             began: Instant::now(),
             open: Mutex::default(),
-            metrics,
+            metrics: metrics.bounds.clone(),
+            limit_actions: metrics.limit_actions.clone(),
         }))
     }
 
     /// Allocates a slot. At the limit, evicts the connection that has been idle longest, or returns `None` if none is
     /// idle.
-    pub(crate) fn enter(&self, pool: ConnectionClass) -> Option<ConnectionSlot> {
+    pub(crate) fn enter(&self, pool: ConnectionClass, address: Option<SocketAddr>) -> Option<ConnectionSlot> {
         let inner = &self.0;
         let mut open = inner.open.lock().unwrap_or_else(PoisonError::into_inner);
         let max = match pool {
@@ -90,18 +90,27 @@ impl ConnectionTable {
             ConnectionClass::Metrics | ConnectionClass::Overflow => PROBE_CONNECTIONS_MAX,
         };
         if open.pools[pool as usize].len() >= max && !open.evict(pool) {
+            drop(open);
             if pool == ConnectionClass::Clients {
                 inner.metrics.connections_refused.inc();
-                open.warn(max);
+            }
+            // An overflow connection has already been reported as a client connection.
+            if pool != ConnectionClass::Overflow {
+                inner.limit_actions.note(Limit::ConnectionRefused, address);
             }
             return None;
         }
         let number = open.next;
         open.next += 1;
         let activity = Activity::limited(
-            inner.cancelled_per_second,
-            inner.cancelled_burst,
-            inner.last_pause.clone(),
+            address,
+            CancellationBucket::new(
+                inner.cancelled_per_second,
+                inner.cancelled_burst,
+                tokio::time::Instant::now(),
+            ),
+            inner.reset_budget.clone(),
+            inner.limit_actions.clone(),
         );
         let quiet_since_ms = Arc::new(AtomicU64::new(self.ms(Instant::now())));
         let entry = Entry {
@@ -171,20 +180,6 @@ impl OpenConnections {
         self.past.0 += seen.read;
         self.past.1 += seen.written;
     }
-
-    fn warn(&mut self, connections_max: usize) {
-        let now = Instant::now();
-        let is_due = self
-            .warned
-            .is_none_or(|last| now.saturating_duration_since(last) >= WARNING_PAUSE);
-        if is_due {
-            self.warned = Some(now);
-            tracing::warn!(
-                connections_max,
-                "rejecting client connections: the limit is reached and no connection is idle; raise --max-client-connections if this load is expected"
-            );
-        }
-    }
 }
 
 impl ConnectionSlot {
@@ -202,10 +197,11 @@ impl ConnectionSlot {
     }
 
     /// Records why the server closes the connection.
-    pub(super) fn ended(&mut self, why: CloseReason) {
+    pub(super) fn ended(&self, why: CloseReason) {
         // An overflow connection has been counted as refused.
         if !self.is_overflow() {
             self.table.0.metrics.note_ended(why);
+            self.activity.note_limit(why.into());
         }
     }
 }
@@ -223,21 +219,25 @@ impl Drop for ConnectionSlot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::Metrics;
+    use std::time::Duration;
 
     fn table(connections_max: usize) -> ConnectionTable {
         let limits = Limits {
             connections_max,
             ..Limits::default()
         };
-        ConnectionTable::new(&limits, Metrics::default().bounds)
+        ConnectionTable::new(&limits, &Metrics::default())
     }
 
     #[tokio::test]
     async fn new_connection_evicts_longest_idle() {
         let table = table(3);
         let mut places: Vec<ConnectionSlot> = (0..3)
-            .map(|_| table.enter(ConnectionClass::Clients).expect("there is room"))
+            .map(|_| {
+                table
+                    .enter(ConnectionClass::Clients, None)
+                    .expect("there is room")
+            })
             .collect();
         let now = Instant::now() + Duration::from_secs(100);
         places[0].note_quiet_since(now + Duration::from_secs(2));
@@ -245,7 +245,7 @@ mod tests {
         places[2].note_quiet_since(now + Duration::from_secs(1));
         let _working = places[1].activity().in_flight().begin();
         let newcomer = table
-            .enter(ConnectionClass::Clients)
+            .enter(ConnectionClass::Clients, None)
             .expect("one of them is idle");
         assert_eq!(places[2].activity().ended().await, CloseReason::Evicted);
         let _first = newcomer.activity().in_flight().begin();
@@ -253,7 +253,7 @@ mod tests {
         let _stream = places[0].activity().in_flight().open();
         assert_eq!(table.requests(), (4, 2));
         assert!(
-            table.enter(ConnectionClass::Clients).is_none(),
+            table.enter(ConnectionClass::Clients, None).is_none(),
             "all have something to do"
         );
         let metrics = &table.0.metrics;

@@ -5,6 +5,7 @@
 //! a response is pending.
 
 use super::activity::Activity;
+use crate::metrics::Limit;
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use http_body::{Frame, SizeHint};
@@ -107,7 +108,10 @@ impl<IO> HalfClosable<IO> {
         let (timer, _) = self
             .timer
             .get_or_insert_with(|| (Box::pin(sleep(self.timeout)), written));
-        timer.as_mut().poll(cx)
+        timer
+            .as_mut()
+            .poll(cx)
+            .map(|()| self.activity.note_limit(Limit::HalfCloseTimeout))
     }
 }
 

@@ -4,8 +4,8 @@
 //! preallocated from the declared length. The body is read on demand, so HTTP/2 flow control bounds the rest.
 
 use crate::error::ApiError;
-use crate::metrics::LimitMetrics;
-use crate::transport::activity::InFlightRequests;
+use crate::metrics::{Limit, LimitMetrics};
+use crate::transport::activity::{Activity, InFlightRequests};
 use crate::transport::wire::PREFIX_BYTES;
 use almadia_store::{MemoryConsumer, MemoryPlan, PagingBudget};
 use bytes::{Buf, Bytes, BytesMut};
@@ -64,7 +64,7 @@ pub(crate) struct MessageReader {
     body: Body,
     encoding: Encoding,
     bounds: Arc<MessageBounds>,
-    connection: Option<InFlightRequests>,
+    connection: Option<Activity>,
     gathered: BytesMut,
     held: PartialMessageGuard,
     /// Deadline for the rest of the current message.
@@ -87,7 +87,7 @@ impl MessageReader {
         encoding: Encoding,
         body: Body,
         bounds: Arc<MessageBounds>,
-        connection: Option<InFlightRequests>,
+        connection: Option<Activity>,
         is_awaited: bool,
     ) -> Self {
         Self {
@@ -163,6 +163,7 @@ impl MessageReader {
                 return Poll::Ready(Ok(Some(whole)));
             }
             if self.gathered.len() > bytes_max {
+                self.note_limit(Limit::MessageSize);
                 let text = format!("the request is larger than {bytes_max} bytes");
                 return Poll::Ready(Err(Status::resource_exhausted(text)));
             }
@@ -187,14 +188,22 @@ impl MessageReader {
         )))
     }
 
+    fn note_limit(&self, limit: Limit) {
+        if let Some(connection) = &self.connection {
+            connection.note_limit(limit);
+        }
+    }
+
     fn gather(&mut self, data: &[u8], is_unauthenticated: impl Fn() -> bool) -> Result<(), Status> {
         if data.is_empty() {
             return Ok(());
         }
         if self.held.connection.is_none() && is_unauthenticated() {
-            self.held.connection.clone_from(&self.connection);
+            self.held.connection = self.connection.as_ref().map(Activity::in_flight).cloned();
         }
-        self.held.hold(data.len())?;
+        self.held
+            .hold(data.len())
+            .inspect_err(|_| self.note_limit(Limit::PartialMessages))?;
         self.gathered.extend_from_slice(data);
         Ok(())
     }
@@ -215,6 +224,7 @@ impl MessageReader {
                 Poll::Pending => {
                     ready!(self.poll_patience(context));
                     self.bounds.metrics.messages_late.inc();
+                    self.note_limit(Limit::MessageTimeout);
                     return Poll::Ready(Err(ApiError::MessageLate.into()));
                 }
             }
@@ -260,6 +270,7 @@ impl MessageReader {
         }
         let (len, bytes_max) = (rest.get_u32() as usize, self.bounds.message_bytes_max);
         if len > bytes_max {
+            self.note_limit(Limit::MessageSize);
             let text = format!("grpc: received message larger than max ({len} vs. {bytes_max})");
             return Err(Status::resource_exhausted(text));
         }
@@ -273,7 +284,11 @@ impl MessageReader {
         let is_packed = whole[0] != 0;
         let message = whole.slice(PREFIX_BYTES..);
         if is_packed {
-            unpack(&message, self.bounds.message_bytes_max)
+            unpack(&message, self.bounds.message_bytes_max).inspect_err(|status| {
+                if status.code() == tonic::Code::ResourceExhausted {
+                    self.note_limit(Limit::MessageSize);
+                }
+            })
         } else {
             Ok(message)
         }

@@ -6,14 +6,9 @@
 use crate::limits::{may_take, release};
 use crate::metrics::LimitMetrics;
 use futures_util::FutureExt as _;
-use hyper::rt::Executor;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
-
-/// Minimum interval between warnings about the stream limit.
-const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// Number of additional streams over the limit that are reserved for probes. Further streams are refused.
 const PROBE_STREAMS_MAX: usize = 256;
@@ -28,7 +23,6 @@ struct Inner {
     open: AtomicUsize,
     /// The number of streaming calls of each tenant.
     by_tenant: Mutex<BTreeMap<u64, usize>>,
-    warned: Mutex<Option<Instant>>,
     metrics: LimitMetrics,
 }
 
@@ -48,7 +42,6 @@ impl StreamLimit {
             max,
             open: AtomicUsize::new(0),
             by_tenant: Mutex::default(),
-            warned: Mutex::default(),
             metrics,
         }))
     }
@@ -61,15 +54,6 @@ impl StreamLimit {
             return false;
         }
         inner.metrics.requests_refused.inc();
-        let now = Instant::now();
-        let mut warned = inner.warned.lock().unwrap_or_else(PoisonError::into_inner);
-        if warned.is_none_or(|last| now.saturating_duration_since(last) >= WARNING_PAUSE) {
-            *warned = Some(now);
-            tracing::warn!(
-                requests_max = inner.max,
-                "rejecting requests: too many client requests and streams are in flight on this member"
-            );
-        }
         true
     }
 
@@ -88,6 +72,13 @@ impl StreamLimit {
             limit: self.clone(),
             tenant,
         })
+    }
+
+    /// Runs a stream's task, and counts the stream until the task ends.
+    pub(super) fn spawn(&self, stream: impl Future<Output = ()> + Send + 'static) {
+        let open = self.enter();
+        // An async block would store the stream twice.
+        tokio::spawn(stream.map(move |()| drop(open)));
     }
 
     fn by_tenant(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
@@ -109,17 +100,5 @@ impl Drop for StreamPermit {
 impl Drop for TenantStream {
     fn drop(&mut self) {
         release(&mut self.limit.by_tenant(), self.tenant);
-    }
-}
-
-impl<F> Executor<F> for StreamLimit
-where
-    F: Future + Send + 'static,
-    F::Output: Send + 'static,
-{
-    fn execute(&self, stream: F) {
-        let open = self.enter();
-        // An async block would store the stream twice.
-        tokio::spawn(stream.map(move |_| drop(open)));
     }
 }

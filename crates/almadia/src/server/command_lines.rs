@@ -321,7 +321,7 @@ fn limits_are_configurable_by_flags() {
     assert_eq!((limits.answer_bytes_max, limits.watches_max), (9, 10));
     assert_eq!((limits.stream_watches_max, limits.leases_max), (11, 12));
     assert_eq!(auth.failed_logins_max, 0);
-    assert_eq!(load("").edge.limits.streams_max, 100_000);
+    assert_eq!(load("").edge.limits.streams_max, 125_000);
     complaint("--max-watches none", "--max-watches=none");
     complaint("--max-client-connections 0", "--max-client-connections=0");
     complaint("--client-header-timeout soon", "--client-header-timeout=soon");

@@ -2,6 +2,7 @@
 //!
 //! Such connections are closed while other clients are served. The tests use real time with short timeouts.
 
+use super::bursts::limit_actions;
 use super::*;
 use almadia_etcd::{Config, Limits};
 use almadia_test_server::BackendFaults;
@@ -206,6 +207,10 @@ async fn keepalive_timeout_closes_connection_and_watch() {
         );
     }
     gone.hear_end().await;
+    assert_eq!(
+        metric(&server, &limit_actions("ping_timeout", "close")).await,
+        1.0
+    );
     server.must_put("k", "v").await;
     let answered: u32 = answering.await.expect("the event comes");
     assert!(
@@ -240,7 +245,7 @@ async fn server_advertises_max_concurrent_streams() {
     let mut wire = RawHttp2Connection::open(server.address).await;
     let settings = wire.hear_kind(SETTINGS).await.expect("the server greets");
     let streams = settings.payload.chunks(6).find(|setting| setting[..2] == [0, 3]);
-    assert_eq!(streams.expect("it says so")[2..], 100_000u32.to_be_bytes());
+    assert_eq!(streams.expect("it says so")[2..], 125_000u32.to_be_bytes());
 }
 
 /// The Java client opens one stream per watch on a single connection, and etcd does not limit their number.
@@ -306,6 +311,9 @@ async fn stream_over_limit_is_refused() {
     let refused = wire.hear_kind(RST_STREAM).await.expect("it is refused");
     assert_eq!(refused.stream, 2 * STREAMS_MAX + 1);
     assert_eq!(refused.payload[..], REFUSED_STREAM.to_be_bytes());
+    for action in ["pause", "reset"] {
+        assert_eq!(metric(&server, &limit_actions("streams", action)).await, 1.0);
+    }
     let barriers = server.backend.barriers.load(std::sync::atomic::Ordering::Relaxed);
     assert_eq!(barriers, u64::from(STREAMS_MAX), "one was not read");
     wire.say(&frame(RST_STREAM, 0, 1, &8u32.to_be_bytes())).await;

@@ -3,6 +3,7 @@
 //! Error codes and messages must match exactly.
 
 mod backend_errors;
+mod bursts;
 mod client_quirks;
 mod cluster;
 mod compact;

@@ -346,7 +346,7 @@ const REQUEST_LIMITS: &[Setting] = &[
             "COUNT",
             "Maximum number of watches on one watch stream",
         )
-        .defaults_to("100000"),
+        .defaults_to("125000"),
     Almadia
         .flag("max-leases", "COUNT", "Maximum number of leases in the cluster")
         .defaults_to("1000000"),
@@ -366,7 +366,7 @@ const CLIENT_CONNECTIONS: &[Setting] = &[
         "COUNT",
         "Maximum number of concurrent requests and streams on one client connection. 0 disables the limit",
     )
-    .defaults_to("100000"),
+    .defaults_to("125000"),
     Almadia
         .flag(
             "max-cancelled-requests",
