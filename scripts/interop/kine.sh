@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Migrates from the real kine, on SQLite and PostgreSQL, with a real API server. Needs Go and a C compiler; the first build takes
-# minutes. See lib.sh for ALMADIA. Arguments choose cases of kine/cases.py.
+# Migrates from the real kine, on SQLite, PostgreSQL and MariaDB, with a real API server. Needs Go and a C compiler; the first
+# build takes minutes. See lib.sh for ALMADIA. Arguments choose cases of kine/cases.py.
 set -euo pipefail
 # shellcheck source=scripts/interop/lib.sh
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -8,6 +8,8 @@ set -euo pipefail
 need python3 python3
 need openssl openssl
 need /usr/lib/postgresql postgresql
+need /usr/sbin/mariadbd mariadb-server-core
+need mariadb mariadb-client-core
 find_almadia
 command -v go >/dev/null || unavailable "kine needs Go to be built, and there is none"
 

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any
 
-from datastore import Kine, Postgres, Row, Sqlite, almadia
+from datastore import Database, Kine, MariaDb, Postgres, Row, Sqlite, almadia
 from relay import Relay
 
 from lib.cluster import Cluster, MemberSpec, Tls
@@ -223,6 +223,35 @@ def postgres(stack: ExitStack) -> None:
     cut_over_kubernetes(stack, kine, target, before)
 
 
+def cut_over_mixed_keys(stack: ExitStack, database: Database, *more_keys: str) -> None:
+    """Migrates several pages of keys whose order depends on the collation, after the empty database was refused."""
+    kine, target = Kine(stack, database), start_target(stack)
+    kine.start("unix")
+    Migration(stack, kine.url, target.endpoints, "--cut-over").ends(1, "database is empty")
+    # A closed target would reject even this deletion, which leaves it empty.
+    almadia("del", "missing", f"--endpoints={target.endpoints}")
+    kine.stop()
+    if isinstance(database, Postgres):
+        database.use_legacy_collation()
+    pods = [f"/registry/pods/{'aB_-z~'[number % 6]}{number}" for number in range(1500)]
+    database.create_keys((key, b"v", 0) for key in [*pods, "/bootstrap/1a2b", "#first", "Zone", "~last", *more_keys])
+    kine.start("unix")
+    kine.put(pods[0], "updated")
+    kine.delete(pods[1])
+    Migration(stack, kine.url, target.endpoints, "--cut-over").ends(0, "cut over")
+    expect_copied(kine, target)
+
+
+def mariadb(stack: ExitStack) -> None:
+    """all keys move from MariaDB, whose keys are ASCII; an empty database is refused"""
+    cut_over_mixed_keys(stack, MariaDb(stack), "\x7f\x7fend")
+
+
+def legacy_collation(stack: ExitStack) -> None:
+    """all keys move from PostgreSQL with a linguistic collation; an empty database is refused"""
+    cut_over_mixed_keys(stack, Postgres(stack), "über")
+
+
 def disturbed(stack: ExitStack) -> None:
     """20,000 keys and large values arrive despite a compaction, a killed command and writes"""
     kine, target = start_kine(stack, "http", 20_000), start_target(stack)
@@ -236,7 +265,7 @@ def disturbed(stack: ExitStack) -> None:
         kine.put("/registry/pods/9998", "compacted")
         almadia("compact", str(kine.database.rows()[-1].id), f"--endpoints={kine.url}")
 
-    source = Relay(stack, kine.url, "responses", lambda _, total: total > 100_000, compact)
+    source = Relay(stack, kine.url, "responses", lambda chunk, _: b"/registry/pods/102" in chunk, compact)
     sink = Relay(stack, target.endpoints, "requests", lambda _, total: total > 600_000, lambda: killed.process.kill())
     killed = Migration(stack, source.url, sink.url, "--cut-over")
     killed.ends(-signal.SIGKILL, "has been compacted")
@@ -331,7 +360,7 @@ def refusals(stack: ExitStack) -> None:
     Migration(stack, kine.url, target.endpoints).ends(0)
     for key_count in (5, 20):
         other = start_kine(stack, "unix", key_count)
-        Migration(stack, other.url, target.endpoints, "--cut-over").ends(1, "restored or replaced")
+        Migration(stack, other.url, target.endpoints, "--cut-over").ends(1, "restored or replaced", "To reopen it")
     expect_copied(kine, target)
 
 
@@ -345,7 +374,8 @@ def main() -> None:
     make_timeouts_retryable()
     # Without unwinding, the programs would keep running.
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
-    every_case = sqlite, postgres, disturbed, late_write, write_during_comparison, outage, old_release, refusals
+    databases = sqlite, postgres, mariadb, legacy_collation
+    every_case = *databases, disturbed, late_write, write_during_comparison, outage, old_release, refusals
     cases = {case.__name__: case for case in every_case}
     chosen = [cases.get(name) or fail(f"there is no case {name}") for name in sys.argv[1:] or cases]
     conda_program("kube-apiserver", f"kubernetes-server={VERSION}")

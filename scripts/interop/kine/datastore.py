@@ -1,6 +1,7 @@
-"""Runs kine on SQLite or PostgreSQL, and reads its table directly."""
+"""Runs kine on SQLite, PostgreSQL or MariaDB, and reads its table directly."""
 
 import contextlib
+import getpass
 import hashlib
 import json
 import os
@@ -85,11 +86,57 @@ class Postgres:
         done.check_returncode()
         return [Row(*json.loads(line)) for line in done.stdout.splitlines()]
 
+    def create_keys(self, keys: Iterable[tuple[str, bytes, int]]) -> None:
+        self._query(insert_statement(keys)).check_returncode()
+
+    def use_legacy_collation(self) -> None:
+        """Tables of early releases have the collation of the locale, which may ignore punctuation."""
+        self._query(
+            "CREATE COLLATION legacy (provider = icu, locale = 'en-u-ka-shifted');"
+            "ALTER TABLE kine ALTER COLUMN name TYPE text COLLATE legacy"
+        ).check_returncode()
+
+
+class MariaDb:
+    def __init__(self, stack: contextlib.ExitStack) -> None:
+        directory, port = stack.enter_context(tempfile.TemporaryDirectory()), free_port()
+        self._flags = ["--no-defaults", f"--socket={directory}/socket", f"--user={getpass.getuser()}"]
+        flags = [f"--datadir={directory}", f"--tmpdir={directory}", f"--bind-address={LOOPBACK}", f"--port={port}"]
+        flags += ["--skip-grant-tables", "--innodb-log-file-size=8M", f"--secure-file-priv={directory}"]
+        server = subprocess.Popen(["/usr/sbin/mariadbd", *self._flags, *flags], env={}, stderr=subprocess.DEVNULL)
+        stack.callback(server.wait)
+        stack.callback(server.kill)
+        self.endpoint = f"mysql://root@tcp({LOOPBACK}:{port})/kine"
+        wait_for("MariaDB", lambda: self._query("SELECT 1").returncode == 0)
+
+    def _query(self, sql: str) -> subprocess.CompletedProcess[str]:
+        command = ["mariadb", *self._flags, "--skip-column-names", "--raw"]
+        return subprocess.run(command, input=sql, env={}, capture_output=True, text=True, check=False)
+
+    def rows(self) -> list[Row]:
+        done = self._query(f"SELECT {COLUMNS}, md5(coalesce(value, '')) FROM kine.kine ORDER BY id")
+        if done.returncode:
+            fail(f"cannot read kine's table: {done.stderr}")
+        rows = (line.replace("\tNULL", "\t0").split("\t") for line in done.stdout.splitlines())
+        return [Row._make([int(number), name, *map(int, numbers), md5]) for number, name, *numbers, md5 in rows]
+
+    def create_keys(self, keys: Iterable[tuple[str, bytes, int]]) -> None:
+        self._query(f"USE kine; {insert_statement(keys)}").check_returncode()
+
+
+Database = Sqlite | Postgres | MariaDb
+
+
+def insert_statement(keys: Iterable[tuple[str, bytes, int]]) -> str:
+    """Returns SQL that inserts each key, value and TTL as kine does. They must not need quoting."""
+    rows = ",".join(f"(DEFAULT,'{key}',1,0,0,0,{ttl},'{value.decode()}')" for key, value, ttl in keys)
+    return f"INSERT INTO kine({COLUMNS}, value) VALUES {rows}"
+
 
 class Kine:
     """`start` runs kine on the database, and closing the stack kills it."""
 
-    def __init__(self, stack: contextlib.ExitStack, database: Sqlite | Postgres, program: str = "kine") -> None:
+    def __init__(self, stack: contextlib.ExitStack, database: Database, program: str = "kine") -> None:
         self.database, self._program = database, Path(os.environ["KINE_PROGRAMS"]) / program
         self._directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self._process: subprocess.Popen[bytes] | None = None

@@ -1,4 +1,4 @@
-// Serves the real kine on SQLite or PostgreSQL. kine's own program also links MySQL, NATS and S3, which take minutes to build.
+// Serves the real kine on SQLite, PostgreSQL or MySQL. kine's own program also links NATS and S3, which take minutes to build.
 package main
 
 import (
@@ -17,7 +17,7 @@ import (
 )
 
 func main() {
-	endpoint := flag.String("endpoint", "", "sqlite://FILE or postgres://DSN")
+	endpoint := flag.String("endpoint", "", "sqlite://FILE, postgres://DSN or mysql://DSN")
 	address := flag.String("listen-address", "", "HOST:PORT or unix://FILE")
 	certFile := flag.String("server-cert-file", "", "certificate, for TLS")
 	keyFile := flag.String("server-key-file", "", "key of the certificate")

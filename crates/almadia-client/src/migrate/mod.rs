@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use almadia_store::Alarm;
 use bytes::Bytes;
 use serde_json::json;
 
@@ -130,6 +131,15 @@ async fn from_etcd(
     source: MigrationSource,
     cluster: &Cluster,
 ) -> Result<Report, CommandError> {
+    if arguments.cut_over
+        && source.is_unused().await?
+        && current_header(cluster).await?.cluster_id != source.id()
+    {
+        return Err(CommandError::failed(
+            "the cluster at --from is empty: it has never had a key, and has no leases or users; nothing was \
+             changed. Check --from, and that etcd was started with the right --data-dir",
+        ));
+    }
     // Listed before this importer begins: each belongs to an importer that can no longer finish afterwards.
     let mut alarms = source.cut_over_alarms().await?;
     let mut target = MigrationTarget::begin(cluster, source.id()).await?;
@@ -143,6 +153,17 @@ async fn from_etcd(
     if target.is_finished() {
         return finished(&target, None).await;
     }
+    let migrated = resume(arguments, &source, &mut target, alarms).await;
+    migrated.inspect_err(|error| target.explain_reopening(error))
+}
+
+/// Clears the `alarms` of earlier importers, and repeats attempts until one cuts over, fails or is interrupted.
+async fn resume(
+    arguments: &MigrateArguments,
+    source: &MigrationSource,
+    target: &mut MigrationTarget,
+    alarms: Vec<Alarm>,
+) -> Result<Report, CommandError> {
     for alarm in alarms {
         source.allow_writes(alarm).await?;
         tell("almadia: an earlier cut-over did not finish; etcd accepts writes again");
@@ -158,8 +179,8 @@ async fn from_etcd(
     }
     let mut interrupt = Interrupt::new()?;
     loop {
-        match attempt(&source, &mut target, arguments.cut_over, &mut interrupt).await {
-            Ok(pause) => return finished(&target, Some(pause)).await,
+        match attempt(source, target, arguments.cut_over, &mut interrupt).await {
+            Ok(pause) => return finished(target, Some(pause)).await,
             Err(MigrationError::Failed(error)) => return Err(error),
             Err(MigrationError::Outdated(reason)) => {
                 tell(format_args!("almadia: {reason}; resuming from a newer snapshot"))

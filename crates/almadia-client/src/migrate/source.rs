@@ -8,7 +8,8 @@ use almadia_proto::etcdserverpb::auth_client::AuthClient;
 use almadia_proto::etcdserverpb::lease_client::LeaseClient;
 use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{
-    AlarmRequest, AuthStatusRequest, AuthStatusResponse, LeaseLeasesRequest, LeaseTimeToLiveRequest,
+    AlarmRequest, AuthStatusRequest, AuthStatusResponse, AuthUserListRequest, LeaseLeasesRequest,
+    LeaseTimeToLiveRequest,
 };
 use almadia_snapshot::etcd::is_cut_over;
 use almadia_store::Alarm;
@@ -53,6 +54,17 @@ impl MigrationSource {
             ));
         }
         Ok(header.revision)
+    }
+
+    /// Returns whether the cluster has never had a key, and has no leases or users.
+    pub(super) async fn is_unused(&self) -> Result<bool, CommandError> {
+        if self.revision().await? > 1 || !self.leases().await?.is_empty() {
+            return Ok(false);
+        }
+        let users = self
+            .cluster
+            .ask(RetryPolicy::Freely, AuthUserListRequest {}, AuthClient::user_list);
+        Ok(users.await?.get_ref().users.is_empty())
     }
 
     pub(super) async fn leases(&self) -> Result<Vec<i64>, CommandError> {

@@ -16,6 +16,7 @@ use tonic::{Code, Streaming};
 use super::{MigrationError, UNBOUNDED, between, current_header, patient, range};
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
+use crate::output::tell;
 
 /// Size at which a batch ends at the next revision boundary. Applying a batch delays a member's heartbeats.
 const BATCH_BYTES: usize = 384 << 10;
@@ -88,6 +89,18 @@ impl MigrationTarget {
 
     pub(super) fn is_finished(&self) -> bool {
         self.applied.is_finished
+    }
+
+    /// Tells the operator how to reopen the target, unless the cut-over may have completed despite `error`.
+    pub(super) fn explain_reopening(&self, error: &CommandError) {
+        if !self.is_finished() && !matches!(error, CommandError::Unknown { .. }) {
+            tell(format_args!(
+                "almadia: the new cluster at {} rejects writes until a migration finishes. To reopen it, correct the \
+                 error below and run this command with --cut-over. To abandon the migration instead, stop the new \
+                 cluster's members, empty their data directories and any --wal-dir, and start them again",
+                self.urls().join(",")
+            ));
+        }
     }
 
     /// Returns this importer's own alarm, so that an aborting importer never clears the alarm of one that finished.

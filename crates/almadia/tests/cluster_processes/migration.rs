@@ -50,3 +50,14 @@ async fn cut_over_moves_history_users_and_writes() {
     assert!(failed(&as_root(&old, "del k")).contains("corrupt cluster"));
     succeeded(&as_root(&new, "del k"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cut_over_from_unused_cluster_is_refused() {
+    let (old, new) = (started(1).await, started(1).await);
+    let from = old.cluster.client_urls().join(",");
+    let refused = new.almadia(&["migrate", "--cut-over", "--timeout=30s", "--from", &from]);
+    assert!(failed(&refused).contains("is empty"));
+    for side in [old, new] {
+        succeeded(&side.almadia(&["put", "k", "v", "--timeout=30s"]));
+    }
+}

@@ -14,7 +14,7 @@ use crate::error::CommandError;
 
 /// The key in which kine records its compactions. Newer releases list the API server's record under the same name.
 /// Neither applies to the target, and the API server recreates the key.
-const COMPACTION_KEY: &[u8] = b"compact_rev_key";
+pub(super) const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 
 /// The first revision that a key can have in etcd.
 const REVISION_MIN: i64 = 2;

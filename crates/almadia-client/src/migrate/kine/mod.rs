@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep};
 
 use self::difference::KeyspaceDiff;
 use self::listing::KineListing;
-use self::source::KineSource;
 pub(super) use self::source::is_kine;
+use self::source::{HEALTH_KEY, KineSource};
 use super::target::MigrationTarget;
 use super::{MigrationError, RETRY_PAUSE};
 use crate::cluster::Cluster;
@@ -43,15 +43,31 @@ pub(super) async fn run(
     cluster: &Cluster,
     cuts_over: bool,
 ) -> Result<Report, CommandError> {
-    let kine = KineSource::new(source);
-    // A kine that cannot read its database must not leave the target closed for writes.
-    kine.revision().await?;
+    // A wrong or unreadable database must not leave the target closed for writes.
+    let kine = KineSource::open(source).await?;
     let mut target = MigrationTarget::begin(cluster, SOURCE_ID).await?;
     if target.is_finished() {
         return already_finished(&kine, &target).await;
     }
+    let migrated = migrate(&kine, &mut target, cuts_over).await;
+    migrated.inspect_err(|error| target.explain_reopening(error))
+}
+
+async fn migrate(
+    kine: &KineSource,
+    target: &mut MigrationTarget,
+    cuts_over: bool,
+) -> Result<Report, CommandError> {
     tell("almadia: the source is kine; copying its current keys without their history");
-    let (listing, _) = pass(&kine, &mut target).await?;
+    let (listing, _) = pass(kine, target).await?;
+    if !listing
+        .revisions()
+        .any(|(_, key)| key.starts_with(b"/registry/") && key != HEALTH_KEY)
+    {
+        tell(
+            "almadia: warning: kine has no Kubernetes objects under /registry; check that this is the right database",
+        );
+    }
     if !cuts_over {
         let (revision, keys) = (listing.revision, listing.len());
         return Ok(Report::new(
@@ -62,10 +78,10 @@ pub(super) async fn run(
             json!({ "cut_over": false, "revision": revision, "keys": keys }),
         ));
     }
-    let listing = copy_until_quiet(&kine, &mut target, listing).await?;
+    let listing = copy_until_quiet(kine, target, listing).await?;
     target.finish(listing.leases()).await.map_err(unconfirmed)?;
-    check_late_writes(&kine, &target, listing.revision).await?;
-    Ok(finished("cut over", &target, &listing))
+    check_late_writes(kine, target, listing.revision).await?;
+    Ok(finished("cut over", target, &listing))
 }
 
 /// Synchronizes the target to kine's current revision, and returns the differences that were found.

@@ -8,20 +8,26 @@ use bytes::Bytes;
 use tokio::time::sleep;
 use tonic::Code;
 
-use super::listing::KineListing;
+use super::listing::{COMPACTION_KEY, KineListing};
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 use crate::migrate::{MigrationError, between, patient, range};
 use crate::progress::ProgressReporter;
 
 /// kine creates this key at startup. For a missing key, older releases answer with a cached revision.
-const HEALTH_KEY: Bytes = Bytes::from_static(b"/registry/health");
+pub(super) const HEALTH_KEY: Bytes = Bytes::from_static(b"/registry/health");
 
 /// The keys of Kubernetes and k3s. Older releases list only prefixes that end in a slash.
 const SLASH_RANGE: (&str, &str) = ("/", "0");
 
-/// Ranges that cover all keys. The bounds are valid UTF-8 without NUL, as PostgreSQL requires.
-const RANGES: [(&str, &str); 3] = [("\u{1}", "/"), SLASH_RANGE, ("0", "\u{10ffff}")];
+/// A bound after all keys, in every collation of PostgreSQL.
+const UNICODE_END: &str = "\u{10ffff}";
+
+/// Maximum length of a key in MySQL and MariaDB.
+const MYSQL_KEY_BYTES_MAX: usize = 630;
+
+/// Number of keys that [`probe`] reads from each range, which is more than kine has of its own.
+const PROBE_KEYS: i64 = 8;
 
 /// Maximum keys per page. Small pages are slow, because kine counts all remaining keys for each page. A page still fits
 /// in a gRPC message at kine's maximum value size of 2 MiB.
@@ -33,6 +39,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct KineSource {
     cluster: Cluster,
+    /// A bound after all keys that the database accepts.
+    keys_end: String,
 }
 
 /// Checks whether the source is kine. Does not log in, because kine does not support that.
@@ -58,10 +66,11 @@ fn describes_kine(response: &MemberListResponse) -> bool {
 }
 
 impl KineSource {
-    pub(super) fn new(source: &Cluster) -> Self {
-        Self {
-            cluster: patient(source),
-        }
+    /// Checks that kine can list its database, and that the database is in use.
+    pub(super) async fn open(source: &Cluster) -> Result<Self, CommandError> {
+        let cluster = patient(source);
+        let keys_end = probe(async |request| range(&cluster, request).await).await?;
+        Ok(Self { cluster, keys_end })
     }
 
     /// The newest revision in the database, whichever kine process wrote it.
@@ -74,7 +83,7 @@ impl KineSource {
     pub(super) async fn list(&self) -> Result<KineListing, MigrationError> {
         let mut listing = KineListing::new(self.revision().await?)?;
         sleep(SETTLE_TIME).await;
-        read_all(&mut listing, PAGE_KEYS_MAX, async |request| {
+        read_all(&mut listing, &self.keys_end, PAGE_KEYS_MAX, async |request| {
             range(&self.cluster, request).await
         })
         .await?;
@@ -82,17 +91,64 @@ impl KineSource {
     }
 }
 
+/// Returns ranges that cover all keys. The bounds are valid UTF-8 without NUL, as PostgreSQL requires.
+fn ranges(keys_end: &str) -> [(&'static str, &str); 3] {
+    [("\u{1}", "/"), SLASH_RANGE, ("0", keys_end)]
+}
+
+/// Reads the first keys of each range, and returns the bound for the last range. Fails if all keys are kine's own.
+async fn probe(
+    read: impl AsyncFn(RangeRequest) -> Result<RangeResponse, CommandError>,
+) -> Result<String, CommandError> {
+    let (mut keys_end, mut is_in_use) = (UNICODE_END.to_owned(), false);
+    for (start, end) in ranges(UNICODE_END) {
+        let request = |end: &str| RangeRequest {
+            limit: PROBE_KEYS,
+            ..between(start.into(), end.to_owned().into())
+        };
+        let mut page = read(request(end)).await;
+        // Only for this error: in a linguistic collation of PostgreSQL, the ASCII bound would hide keys.
+        if end == UNICODE_END && page.as_ref().is_err_and(is_mysql_charset_error) {
+            keys_end = "\x7f".repeat(MYSQL_KEY_BYTES_MAX + 1);
+            page = read(request(&keys_end)).await;
+        }
+        let pairs = page.map_err(read_failed)?.kvs;
+        is_in_use |= pairs
+            .iter()
+            .any(|pair| pair.key != HEALTH_KEY && !pair.key.starts_with(COMPACTION_KEY));
+    }
+    if !is_in_use {
+        return Err(CommandError::failed(
+            "kine's database is empty: it has no Kubernetes objects and no /bootstrap key; nothing was changed. kine \
+             creates a database that does not exist, so check that its --endpoint is the datastore of k3s. If k3s \
+             uses embedded etcd, pass etcd's URLs as --from",
+        ));
+    }
+    Ok(keys_end)
+}
+
+/// Returns whether MySQL or MariaDB has refused to compare a bound with its ASCII column.
+fn is_mysql_charset_error(error: &CommandError) -> bool {
+    let texts = [
+        "Illegal mix of collations",
+        "Conversion from collation",
+        "Cannot convert string",
+    ];
+    matches!(error, CommandError::Refused { message, .. } if texts.iter().any(|text| message.contains(text)))
+}
+
 async fn read_all(
     listing: &mut KineListing,
+    keys_end: &str,
     limit: i64,
     read: impl AsyncFn(RangeRequest) -> Result<RangeResponse, CommandError>,
 ) -> Result<(), MigrationError> {
     let mut progress = ProgressReporter::new();
-    for (start, end) in RANGES {
+    for (start, end) in ranges(keys_end) {
         let mut request = RangeRequest {
             revision: listing.revision,
             limit,
-            ..between(start.into(), end.into())
+            ..between(start.into(), end.to_owned().into())
         };
         let (before_range, mut announced) = (listing.len(), 0);
         loop {
@@ -213,7 +269,7 @@ mod tests {
             assert_eq!(request.revision, 100);
             Ok(serve(&request))
         };
-        match read_all(&mut listing, limit, read)
+        match read_all(&mut listing, UNICODE_END, limit, read)
             .now_or_never()
             .expect("nothing waits")
         {
@@ -251,6 +307,46 @@ mod tests {
             ..RangeResponse::default()
         };
         assert!(keys_read(2, never_ends).unwrap_err().contains("same page"));
+    }
+
+    /// Probes a database with these keys, which fails a bound beyond ASCII with `error`.
+    fn probed(keys: &[&str], error: Option<&str>) -> Result<String, String> {
+        let read = async |request: RangeRequest| match error.filter(|_| !request.range_end.is_ascii()) {
+            Some(message) => Err(CommandError::Refused {
+                code: Code::Unknown,
+                message: message.into(),
+            }),
+            None => Ok(RangeResponse {
+                kvs: keys.iter().map(|key| pair(key, 2, 0)).collect(),
+                ..RangeResponse::default()
+            }),
+        };
+        probe(read)
+            .now_or_never()
+            .unwrap()
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn only_a_charset_error_selects_the_ascii_bound() {
+        assert_eq!(probed(&KEYS, None).unwrap(), UNICODE_END);
+        let end = probed(&KEYS, Some("Error 1267 (HY000): Illegal mix of collations")).unwrap();
+        assert!(end.is_ascii() && end.as_str() > "\x7f~");
+        assert!(probed(&KEYS, Some("connection reset")).is_err());
+    }
+
+    #[test]
+    fn database_with_only_the_keys_of_kine_is_refused() {
+        let keys = [
+            "/registry/health",
+            "compact_rev_key",
+            "compact_rev_key_apiserver",
+            "/bootstrap/1",
+        ];
+        for count in 0..keys.len() {
+            assert!(probed(&keys[..count], None).unwrap_err().contains("is empty"));
+        }
+        assert!(probed(&keys, None).is_ok());
     }
 
     #[test]
