@@ -2,7 +2,8 @@
 //!
 //! Other modules only format; printing happens here. Binary keys are escaped in text and base64-encoded in JSON.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
+use std::sync::LazyLock;
 
 use serde_json::{Map, Value};
 
@@ -11,7 +12,8 @@ use almadia_proto::mvccpb::KeyValue;
 use super::error::{CommandError, EXIT_OK};
 use super::etcdctl::{self, PrintableResponse};
 use super::global::Output;
-pub use super::text::{base64, column_widths, escaped, table};
+use super::text::for_terminal;
+pub use super::text::{base64, column_widths, escaped, table, without_controls};
 pub use almadia_metrics::format_size as size;
 
 #[doc(hidden)]
@@ -60,6 +62,7 @@ impl Report {
 
     /// Prints the report. A closed pipe (`| head`) is not an error.
     pub fn print(&self, output: Output) -> Result<(), CommandError> {
+        let print = |bytes: &[u8]| print_data(bytes).map(drop);
         match output {
             Output::Text => print(&self.text),
             Output::Json if self.json.is_null() => Ok(()),
@@ -83,7 +86,7 @@ pub enum StdoutState {
     Gone,
 }
 
-/// Writes to standard output. A closed pipe is not an error.
+/// Writes to standard output without escaping. A closed pipe is not an error.
 pub fn print(bytes: &[u8]) -> Result<(), CommandError> {
     print_now(bytes).map(|_| ())
 }
@@ -91,9 +94,9 @@ pub fn print(bytes: &[u8]) -> Result<(), CommandError> {
 /// Prints one message of a stream immediately, as text or as a line of JSON.
 pub fn print_on(output: Output, text: &str, json: &Value) -> Result<StdoutState, CommandError> {
     match output {
-        Output::Text => print_now(text.as_bytes()),
-        Output::Json => print_now(format!("{json}\n").as_bytes()),
-        Output::Etcdctl(form) => print_now(&etcdctl::render(form, None, text.as_bytes(), json)?),
+        Output::Text => print_data(text.as_bytes()),
+        Output::Json => print_data(format!("{json}\n").as_bytes()),
+        Output::Etcdctl(form) => print_data(&etcdctl::render(form, None, text.as_bytes(), json)?),
     }
 }
 
@@ -102,12 +105,12 @@ pub fn print_answer(
     form: etcdctl::EtcdctlFormat,
     answer: &PrintableResponse,
 ) -> Result<StdoutState, CommandError> {
-    print_now(&etcdctl::render(form, Some(answer), b"", &Value::Null)?)
+    print_data(&etcdctl::render(form, Some(answer), b"", &Value::Null)?)
 }
 
 /// Prints a message on standard error. Ignores failures: there is no other place to report them.
 pub fn tell(text: impl std::fmt::Display) {
-    let _ = writeln!(std::io::stderr(), "{text}");
+    let _ = writeln!(std::io::stderr(), "{}", for_terminal(text.to_string().as_bytes()));
 }
 
 /// Prints an error on standard error, as one line.
@@ -115,22 +118,13 @@ pub fn tell_line(text: &str) {
     tell(without_controls(text));
 }
 
-/// Escapes control characters from file names, keys or server messages, to prevent injection of log lines or terminal
-/// escape sequences.
-pub fn without_controls(text: &str) -> String {
-    let is_control = |letter: char| {
-        // Also the line separators and the marks that reverse the direction of text.
-        letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
-    let mut line = String::with_capacity(text.len());
-    for letter in text.chars() {
-        if is_control(letter) {
-            line.extend(letter.escape_default());
-        } else {
-            line.push(letter);
-        }
+/// Prints text from a cluster. A pipe or a file receives it unchanged.
+fn print_data(bytes: &[u8]) -> Result<StdoutState, CommandError> {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_terminal());
+    match *IS_TERMINAL {
+        true => print_now(for_terminal(bytes).as_bytes()),
+        false => print_now(bytes),
     }
-    line
 }
 
 fn print_now(bytes: &[u8]) -> Result<StdoutState, CommandError> {

@@ -8,6 +8,7 @@ use std::io::{IsTerminal, Read, Write};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 use super::error::CommandError;
+use super::text::without_controls;
 
 /// Longest password that can be typed.
 const SECRET_BYTES_MAX: usize = 4096;
@@ -50,7 +51,9 @@ pub fn ask_secret(prompt: &str) -> Result<Option<String>, CommandError> {
     };
     let cannot =
         |error: std::io::Error| CommandError::failed(format!("cannot prompt for the password: {error}"));
-    (&terminal).write_all(prompt.as_bytes()).map_err(cannot)?;
+    (&terminal)
+        .write_all(without_controls(prompt).as_bytes())
+        .map_err(cannot)?;
     let quiet = EchoGuard::new(&terminal).map_err(|error| cannot(error.into()))?;
     let line = secret_line(&terminal);
     drop(quiet);

@@ -13,7 +13,7 @@ pub fn escaped(bytes: &[u8]) -> String {
                 '\n' => text.push_str("\\n"),
                 '\t' => text.push_str("\\t"),
                 '\r' => text.push_str("\\r"),
-                c if c.is_control() => text.push_str(&format!("\\u{{{:x}}}", u32::from(c))),
+                c if is_control(c) => text.push_str(&format!("\\u{{{:x}}}", u32::from(c))),
                 c => text.push(c),
             }
         }
@@ -24,8 +24,46 @@ pub fn escaped(bytes: &[u8]) -> String {
     text
 }
 
+/// Escapes control characters from file names, keys or server messages, to prevent injection of log lines or terminal
+/// escape sequences.
+pub fn without_controls(text: &str) -> String {
+    let mut line = String::with_capacity(text.len());
+    for letter in text.chars() {
+        if is_control(letter) {
+            line.extend(letter.escape_default());
+        } else {
+            line.push(letter);
+        }
+    }
+    line
+}
+
+/// Escapes everything in finished output that a terminal would interpret, except tabs and line ends. JSON stays valid.
+pub(crate) fn for_terminal(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for letter in chunk.valid().replace("\r\n", "\n").chars() {
+            if is_control(letter) && !matches!(letter, '\n' | '\t') {
+                text.push_str(&format!("\\u{:04x}", u32::from(letter)));
+            } else {
+                text.push(letter);
+            }
+        }
+        text.push_str(&escaped(chunk.invalid()));
+    }
+    text
+}
+
+/// Includes Unicode's line separators, and the marks that change the direction of text.
+fn is_control(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// Formats a table with each column padded to its widest cell, without trailing whitespace.
 pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
+    let printable = |row: &Vec<String>| row.iter().map(|cell| without_controls(cell)).collect();
+    let rows: &[Vec<String>] = &rows.iter().map(printable).collect::<Vec<_>>();
     let widths = column_widths(header, rows);
     let line = |cells: &[&str]| {
         let padded: Vec<String> = cells
@@ -62,4 +100,28 @@ pub fn base64(bytes: &[u8]) -> String {
 /// Returns etcd's name for an alarm type.
 pub fn alarm_name(alarm: i32) -> &'static str {
     AlarmType::try_from(alarm).map_or("UNKNOWN", |alarm| alarm.as_str_name())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_and_table_cells_have_no_control_characters() {
+        let (name, shown) = ("é\x1b[8m\n\u{202e}\u{200f}", r"é\u{1b}[8m\n\u{202e}\u{200f}");
+        assert_eq!(escaped(name.as_bytes()), shown);
+        assert_eq!(table(&["NAME"], &[vec![name.into()]]), format!("NAME\n{shown}\n"));
+    }
+
+    #[test]
+    fn terminal_output_keeps_its_layout_and_valid_json() {
+        assert_eq!(
+            for_terminal(b"a\tb\r\n\x1b[8m\r\x9b\n"),
+            "a\tb\n\\u001b[8m\\u000d\\x9b\n"
+        );
+        let json = serde_json::json!("\u{9b}\u{202e}\x7f");
+        let shown = for_terminal(json.to_string().as_bytes());
+        assert!(shown.is_ascii());
+        assert_eq!(shown.parse::<serde_json::Value>().unwrap(), json);
+    }
 }

@@ -4,13 +4,13 @@ use serde_json::{Map, Value};
 use tonic::Code;
 
 use super::error::CommandError;
-use super::output::{escaped, insert_bytes, size, without_controls};
+use super::output::{escaped, insert_bytes, size};
 
 /// Formats a key or prefix as one printable line. The empty prefix is shown in command-line syntax.
 pub(crate) fn name(bytes: &[u8]) -> String {
     match bytes {
         [] => "\"\"".to_owned(),
-        _ => without_controls(&escaped(bytes)),
+        _ => escaped(bytes),
     }
 }
 

@@ -16,7 +16,7 @@ use super::dialect::is_called_etcdctl;
 use super::error::CommandError;
 use super::etcdctl::{self, EtcdctlFormat, Kind, PrintableResponse};
 use super::login::piped_line;
-use super::output::{Report, tell_line};
+use super::output::{Report, tell_line, without_controls};
 use super::role::permissions;
 use super::terminal;
 use crate::parse;
@@ -207,7 +207,8 @@ async fn details(name: &str, roles: &[String], cluster: &Cluster) -> Result<Repo
     for role in roles {
         let granted = permissions(role, cluster).await?;
         text.push_str(&format!(
-            "role {role}\n{}",
+            "role {}\n{}",
+            without_controls(role),
             String::from_utf8_lossy(&granted.text)
         ));
         json.push(granted.json.clone());

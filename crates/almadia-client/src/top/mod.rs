@@ -14,7 +14,7 @@ use rustix::termios::tcgetwinsize;
 use super::cluster::{Cluster, Service};
 use super::error::CommandError;
 use super::global::Output;
-use super::output::{Report, StdoutState, print_on, tell_line};
+use super::output::{Report, StdoutState, print, print_on, tell_line};
 use super::usage_output::explain;
 use super::{fan_out, members};
 use summary::ActivitySummary;
@@ -94,8 +94,11 @@ pub async fn run(
     loop {
         let rows_max = if is_live { rows_on_screen() } else { usize::MAX };
         let report = summary.render(arguments.sort, rows_max.min(arguments.limit as usize));
-        let (before, after) = if is_live { (CLEAR_SCREEN, "") } else { ("", "\n") };
-        let text = format!("{before}{}{after}", String::from_utf8_lossy(&report.text));
+        let mut text = String::from_utf8_lossy(&report.text).into_owned();
+        match is_live {
+            true => print(CLEAR_SCREEN.as_bytes())?,
+            false => text.push('\n'),
+        }
         if print_on(output, &text, &report.json)? == StdoutState::Gone {
             return Ok(Report::printed());
         }
