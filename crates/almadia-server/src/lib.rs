@@ -25,6 +25,7 @@ pub mod tls;
 mod transport;
 
 pub use listen::ListenError;
+pub use memory::memory_budget_bytes;
 pub use metrics::{BodyVitals, PeerTraffic, ServerMetrics, Traffic};
 #[doc(hidden)]
 pub use released::{NOT_YET, Serve, Serving, chance, data_dir, run, url, wished};

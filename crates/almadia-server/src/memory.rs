@@ -17,6 +17,27 @@ const SHARE_PERCENT: u64 = 60;
 /// Polling interval for memory usage and limit, because Kubernetes can resize a running pod.
 const LIMIT_PAUSE: Duration = Duration::from_secs(1);
 
+/// Maximum number of blocking disk read threads per core. Further reads are queued.
+const DISK_THREADS_PER_CORE: usize = 8;
+
+/// The budget also limits their number, because the allocator keeps several MiB for each thread that loads large values.
+const BUDGET_BYTES_PER_DISK_THREAD: u64 = 8 << 20;
+const DISK_THREADS_MIN: u64 = 4;
+
+/// Returns the memory budget for a value of `--memory-budget-bytes` on this machine; `u64::MAX` if it is unlimited.
+pub fn memory_budget_bytes(asked_bytes: Option<u64>) -> u64 {
+    MemoryLimits::read(asked_bytes, Path::new("/"))
+        .paging
+        .budget_bytes()
+}
+
+/// Returns the maximum number of blocking threads for client requests.
+pub(crate) fn disk_threads_max(asked_bytes: Option<u64>) -> usize {
+    let for_cores = DISK_THREADS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from);
+    let for_budget = memory_budget_bytes(asked_bytes) / BUDGET_BYTES_PER_DISK_THREAD;
+    for_budget.clamp(DISK_THREADS_MIN, for_cores as u64) as usize
+}
+
 /// The store's memory budget and the process memory limit.
 pub(crate) struct MemoryLimits {
     /// `--memory-budget-bytes`: `None` selects the default percentage, and 0 means unlimited.

@@ -170,7 +170,8 @@ pub fn run_checked(checked: &CheckedConfig, serve: ServeFromStart<'_>) -> Result
     }
     let peers = runtime("raft", PEER_THREADS, None)?;
     let apply = runtime("apply", 1, None)?;
-    let clients = runtime("client", config.client_threads_count, Some(DISK_THREADS_PER_CORE))?;
+    let disk_threads_max = memory::disk_threads_max(config.memory_bytes_max);
+    let clients = runtime("client", config.client_threads_count, Some(disk_threads_max))?;
     // Boxed for the same reason as the commands' `Foreground`.
     let serving: Pin<Box<dyn Future<Output = Result<(), ServerError>> + '_>> =
         Box::pin(run_until_stopped(checked, peers.handle(), apply.handle(), serve));
@@ -422,21 +423,18 @@ async fn bind_peers(
     Ok(bound.await.expect("binding neither panics nor is cancelled")?)
 }
 
-/// Maximum number of blocking disk read threads per core, which bounds their memory usage. Further reads are queued.
-const DISK_THREADS_PER_CORE: usize = 8;
-
 /// Builds a runtime with named threads. A thread count of 0 means one per core.
 fn runtime(
     name: &'static str,
     threads_count: usize,
-    blocking_per_core: Option<usize>,
+    blocking_threads_max: Option<usize>,
 ) -> Result<Runtime, ServerError> {
     let mut builder = Builder::new_multi_thread();
     if threads_count > 0 {
         builder.worker_threads(threads_count);
     }
-    if let Some(count) = blocking_per_core {
-        builder.max_blocking_threads(count * std::thread::available_parallelism().map_or(1, usize::from));
+    if let Some(count) = blocking_threads_max {
+        builder.max_blocking_threads(count);
     }
     let built = builder.thread_name(name).enable_all().build();
     built.map_err(|cause| ServerError::System {

@@ -166,7 +166,10 @@ fn run(program: AlmadiaCli) -> ExitCode {
         None => login::Login::new(&program.login),
     };
     match program.command {
-        Command::Server(flags) => server::run(flags),
+        Command::Server(flags) => {
+            server::fit_allocator_to_budget(&flags);
+            server::run(flags)
+        }
         Command::Demo(flags) => demo::run(flags, program.global.output),
         Command::Client(command) => commands::run_as(&command, &program.global, log_in),
         Command::Usage(command) => {

@@ -2,6 +2,7 @@
 //!
 //! It contains no cluster logic.
 
+mod allocator;
 mod auth_token;
 #[cfg(test)]
 mod command_lines;
@@ -34,6 +35,7 @@ mod values;
 mod variables;
 mod yaml;
 
+pub use allocator::fit_allocator_to_budget;
 use almadia_server::config::ApiObject;
 pub use config::Settings;
 use config::StartupSettings;
