@@ -75,6 +75,10 @@ async fn defragment<B: Backend>(
             pb::DefragmentResponse::default(),
         ))),
         Err(DefragmentError::Stopped(_)) => Err(ApiError::Stopped.into()),
+        Err(DefragmentError::Files(error)) if error.is_no_space() => Err(Status::unknown(
+            "etcdserver: failed to defragment: the data volume has no space to rewrite a file; delete keys and compact, \
+             free up space, or enlarge the volume",
+        )),
         Err(error) => Err(Status::unknown(format!(
             "etcdserver: failed to defragment: {error}"
         ))),
