@@ -7,6 +7,7 @@ pub(crate) mod console;
 mod errors;
 mod gateway;
 mod health;
+mod json_encoder;
 mod metrics;
 mod read;
 mod requests;

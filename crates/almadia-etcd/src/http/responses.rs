@@ -1,5 +1,6 @@
 //! Converts gRPC responses to the gateway's JSON: an object, or lines for a stream.
 
+use super::json_encoder::{JsonEncoder, show};
 use super::routes::Route;
 use super::{FullBody, errors};
 use crate::transport::activity::Activity;
@@ -9,7 +10,6 @@ use crate::transport::single_chunk;
 use crate::transport::wire::PREFIX_BYTES;
 use bytes::{Buf, Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame};
-use prost_reflect::{DynamicMessage, MessageDescriptor, SerializeOptions};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -19,6 +19,12 @@ use tonic::{Code, Status};
 
 /// Size threshold for large messages.
 const LONG_BYTES: usize = PIECE_BYTES;
+
+/// A unary response of this size is converted as its client reads it. It then holds a few chunks and its gRPC permit.
+const STREAMED_BYTES_MIN: usize = 256 * 1024;
+
+/// A chunk of such a response ends with the first value that reaches this size.
+const CHUNK_BYTES: usize = 24 * 1024;
 
 /// Bytes of memory to reserve per message byte. Covers the message, its JSON encoding (mostly base64) and spare buffer
 /// capacity.
@@ -42,6 +48,12 @@ impl GrpcMessages {
     /// # Errors
     /// The error that the method returned.
     pub(super) async fn one(mut self) -> Result<Body, Status> {
+        while self.message_len().is_none() && self.receive().await? {}
+        if let Some(len @ STREAMED_BYTES_MIN..) = self.message_len() {
+            self.gathered.advance(PREFIX_BYTES);
+            let encoder = JsonEncoder::new(self.route.output.clone(), len);
+            return Ok(Body::new(self.chunks(encoder).await?));
+        }
         let shown = self.next("", "").await?;
         let shown = shown.ok_or_else(|| Status::internal("the gRPC method returned no response"))?;
         // Read to its end, where an error may follow.
@@ -56,19 +68,46 @@ impl GrpcMessages {
     /// The error that the method responded with instead of a first message.
     pub(super) async fn lines(mut self) -> Result<Body, Status> {
         let line = self.result().await?;
-        let next = line.is_some().then(|| Box::pin(self.line()) as NextLine);
-        Ok(Body::new(JsonLinesBody {
-            line: line.unwrap_or_default(),
-            next,
-        }))
+        Ok(Body::new(self.lines_from(line)))
     }
 
-    /// Returns the next line and the rest of the stream.
-    async fn line(mut self) -> Option<(Body, Option<Self>)> {
-        match self.result().await {
-            Ok(shown) => shown.map(|line| (line, Some(self))),
-            Err(status) => Some((Body::new(errors::line(&status)), None)),
+    /// Returns `line` followed by the rest of the stream.
+    fn lines_from(mut self, line: Option<Body>) -> ChainedBody {
+        let Some(first) = line else {
+            return ChainedBody::default();
+        };
+        let rest = Box::pin(async move {
+            Ok(match self.result().await {
+                Ok(line) => self.lines_from(line),
+                Err(status) => ChainedBody {
+                    first: Body::new(errors::line(&status)),
+                    rest: None,
+                },
+            })
+        });
+        ChainedBody {
+            first,
+            rest: Some(rest),
         }
+    }
+
+    /// Returns the next chunk of a large message followed by the others.
+    fn chunks(mut self, mut encoder: JsonEncoder) -> LaterParts {
+        Box::pin(async move {
+            let mut json = Vec::new();
+            while encoder.encode(&mut self.gathered, &mut json, CHUNK_BYTES)? {
+                if !self.receive().await? {
+                    return Err(Status::internal("the gRPC response ended early"));
+                }
+            }
+            // Read to its end, so that the call does not count as cancelled.
+            while encoder.is_done() && self.receive().await? {}
+            let text = UnsentData::of_text(json.into());
+            Ok(ChainedBody {
+                first: chunked_body::body(text, None, self.connection.clone(), self.patience),
+                rest: (!encoder.is_done()).then(|| self.chunks(encoder)),
+            })
+        })
     }
 
     async fn result(&mut self) -> Result<Option<Body>, Status> {
@@ -79,8 +118,7 @@ impl GrpcMessages {
     async fn next(&mut self, before: &str, behind: &str) -> Result<Option<Body>, Status> {
         let mut permit = None;
         loop {
-            let len = self.gathered.get(1..PREFIX_BYTES);
-            let len = len.map(|mut len| len.get_u32() as usize);
+            let len = self.message_len();
             if permit.is_none()
                 && let Some(len @ LONG_BYTES..) = len
             {
@@ -100,16 +138,28 @@ impl GrpcMessages {
                     Some(permit) => self.long_body(json, permit),
                 }));
             }
-            let body = &mut self.body;
-            let Some(frame) = std::future::poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await
-            else {
+            if !self.receive().await? {
                 return Ok(None);
-            };
-            match frame?.into_data() {
-                Ok(data) => self.gathered.extend_from_slice(&data),
-                Err(frame) => refused_by(&frame)?,
             }
         }
+    }
+
+    fn message_len(&self) -> Option<usize> {
+        Some(self.gathered.get(1..PREFIX_BYTES)?.get_u32() as usize)
+    }
+
+    /// Receives one frame. Returns false at the end of the body.
+    async fn receive(&mut self) -> Result<bool, Status> {
+        let body = &mut self.body;
+        let Some(frame) = std::future::poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await
+        else {
+            return Ok(false);
+        };
+        match frame?.into_data() {
+            Ok(data) => self.gathered.extend_from_slice(&data),
+            Err(frame) => refused_by(&frame)?,
+        }
+        Ok(true)
     }
 
     fn long_body(&self, json: Vec<u8>, permit: ResponsePermit) -> Body {
@@ -150,16 +200,16 @@ fn refused_by(frame: &Frame<Bytes>) -> Result<(), Status> {
     }
 }
 
-type NextLine = Pin<Box<dyn Future<Output = Option<(Body, Option<GrpcMessages>)>> + Send>>;
+type LaterParts = Pin<Box<dyn Future<Output = Result<ChainedBody, Status>> + Send>>;
 
-/// A response body of newline-delimited JSON.
-struct JsonLinesBody {
-    line: Body,
-    /// `None` after the last line.
-    next: Option<NextLine>,
+/// A body of lines or chunks, each of which is produced once the client has read the previous one.
+#[derive(Default)]
+struct ChainedBody {
+    first: Body,
+    rest: Option<LaterParts>,
 }
 
-impl HttpBody for JsonLinesBody {
+impl HttpBody for ChainedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -168,45 +218,23 @@ impl HttpBody for JsonLinesBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         loop {
-            match ready!(Pin::new(&mut self.line).poll_frame(context)) {
-                // Trailers end a line, not the stream.
+            match ready!(Pin::new(&mut self.first).poll_frame(context)) {
+                // Trailers end a part, not the body.
                 Some(Ok(frame)) if frame.is_trailers() => {}
                 Some(Ok(frame)) => return Poll::Ready(Some(Ok(frame))),
                 Some(Err(status)) => {
-                    self.next = None;
+                    self.rest = None;
                     return Poll::Ready(Some(Err(status)));
                 }
                 None => {
-                    let Some(next) = &mut self.next else {
+                    let Some(rest) = &mut self.rest else {
                         return Poll::Ready(None);
                     };
-                    let next = ready!(next.as_mut().poll(context));
-                    let (line, answers) = next.unwrap_or_default();
-                    self.line = line;
-                    self.next = answers.map(|answers| Box::pin(answers.line()) as NextLine);
+                    let rest = ready!(rest.as_mut().poll(context));
+                    self.rest = None;
+                    *self = rest?;
                 }
             }
         }
     }
-}
-
-/// JSON mapping: proto field names, base64 bytes, 64-bit integers as strings, enums by name, and defaults omitted.
-const OPTIONS: SerializeOptions = SerializeOptions::new()
-    .use_proto_field_name(true)
-    .stringify_64_bit_integers(true)
-    .skip_default_fields(true);
-
-/// Appends the message as JSON.
-///
-/// # Errors
-/// Fails if `bytes` is not a message of this type. That is a bug in this crate, and is reported to the client.
-fn show(bytes: Bytes, kind: &MessageDescriptor, into: &mut Vec<u8>) -> Result<(), Status> {
-    let wrong = |error: &dyn std::fmt::Display| {
-        Status::internal(format!("failed to encode the response as JSON: {error}"))
-    };
-    let message = DynamicMessage::decode(kind.clone(), bytes).map_err(|error| wrong(&error))?;
-    let mut writer = serde_json::Serializer::new(into);
-    message
-        .serialize_with_options(&mut writer, &OPTIONS)
-        .map_err(|error| wrong(&error))
 }

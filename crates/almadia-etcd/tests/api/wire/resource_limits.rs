@@ -427,6 +427,36 @@ async fn unread_response_is_dropped() {
     server.must_put("k", "v").await;
 }
 
+/// A large JSON response is converted as it is read, so one that is not read delays no other.
+#[tokio::test]
+async fn large_json_response_is_not_buffered() {
+    let (mut server, _channel) = server(Limits {
+        answer_bytes_max: 1024,
+        body_timeout: Duration::from_secs(2),
+        ..Limits::default()
+    })
+    .await;
+    server.must_put("long", &"v".repeat(300_000)).await;
+    let (path, range) = ("/v3/kv/range", r#"{"key":"bG9uZw=="}"#);
+    let mut wire = RawHttp2Connection::narrow(server.address).await;
+    wire.say(&http2::request(
+        1,
+        &post_block(path, b"localhost"),
+        range.as_bytes(),
+    ))
+    .await;
+    let mut reader = StreamingResponse::begin(server.address, "POST", path, &[], range).await;
+    let mut text = Vec::new();
+    while !text.ends_with(br#""count":"1"}"#) {
+        assert_eq!(metric(&server, "almadia_large_answers").await, 0.0);
+        text.extend(reader.piece().await.expect("the response goes on"));
+    }
+    let response: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
+    assert_eq!(response["kvs"][0]["value"], "dnZ2".repeat(100_000));
+    let closed = "almadia_client_connections_ended_total{reason=\"untaken\"}";
+    reaches(&server, closed, 1.0..).await;
+}
+
 /// Returns the next line of a stream, in however many chunks it arrives.
 async fn line(talk: &mut StreamingResponse) -> serde_json::Value {
     let mut line = Vec::new();
