@@ -369,8 +369,8 @@ networkPolicy:
   clients: []
   # -- NetworkPolicyPeers that may scrape metrics, with `allowExternal: false`
   scrapers: []
-  # -- Allow egress from the release's pods to the members and to the ports of DNS, the Kubernetes API and
-  # `s3.endpoint`; for namespaces that deny egress by default
+  # -- Allow egress from the release's pods to the members and to the ports of DNS, the Kubernetes API,
+  # `s3.endpoint` and a tracing collector in `extraArgs` or `extraEnvVars`; for namespaces that deny egress by default
   egress: false
   # -- Additional egress rules
   extraEgress: []

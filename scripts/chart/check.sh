@@ -52,6 +52,11 @@ for store in http://store=80 https://store:9000/s3=9000; do
     render --set "networkPolicy.egress=true,s3.endpoint=${store%=*}" --show-only templates/networkpolicy.yaml >"$work/policy"
     grep -qF "{ port: ${store#*=} }" "$work/policy" || fail "jobs cannot reach ${store%=*}"
 done
+for tracing in 'extraArgs={--distributed-tracing-address=otel:14317}' 'extraArgs={--experimental-distributed-tracing-address=https://otel:14317/}' \
+    'extraEnvVars[0].name=ETCD_DISTRIBUTED_TRACING_ADDRESS,extraEnvVars[0].value=otel:14317'; do
+    render --set "networkPolicy.egress=true,$tracing" --show-only templates/networkpolicy.yaml >"$work/policy"
+    grep -qF "{ port: 14317 }" "$work/policy" || fail "members cannot reach the collector of $tracing"
+done
 render --set networkPolicy.egress=true,openshift.enabled=true --show-only templates/networkpolicy.yaml >"$work/policy"
 grep -qF "{ port: 5353, protocol: UDP }" "$work/policy" || fail "members cannot reach OpenShift's DNS"
 render --set backup.enabled=true,backup.to=s3://a,s3.virtualHostedStyle=true | tr -d ' "\n' >"$work/virtual"

@@ -9,6 +9,18 @@ matchExpressions: [{ key: app.kubernetes.io/component, operator: In, values: [me
   {{- include "almadia.selectorLabels" . | nindent 2 }}
 {{- end }}
 {{- end }}
+{{- /* The port of the tracing collector in extraArgs or else in extraEnvVars, if any. A variable from a ConfigMap or a
+Secret cannot be read here, so it gets OTLP's usual port. */}}
+{{- define "almadia.collectorPort" -}}
+{{- $address := "" }}
+{{- range .Values.extraEnvVars }}
+{{- if regexMatch "^ETCD_(EXPERIMENTAL_)?DISTRIBUTED_TRACING_ADDRESS$" .name }}{{ $address = toString (default ":4317" .value) }}{{ end }}
+{{- end }}
+{{- range regexFindAll "-distributed-tracing-address=[^ ]+" (join " " .Values.extraArgs) -1 }}{{ $address = . }}{{ end }}
+{{- if and $address (not (contains "unix:" $address)) }}
+{{- trim $address | trimSuffix "/" | regexFind ":[0-9]+$" | trimPrefix ":" | default "4317" }}
+{{- end }}
+{{- end }}
 {{- define "almadia.networkPolicy" -}}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -96,6 +108,10 @@ spec:
         {{- range list "53" "443" "6443" $port | uniq }}
         - { port: {{ . }} }
         {{- end }}
+    {{- with include "almadia.collectorPort" . }}
+    # The OpenTelemetry collector.
+    - ports: [{ port: {{ . }} }]
+    {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
