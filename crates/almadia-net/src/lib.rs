@@ -1,5 +1,6 @@
-//! Parses URLs and configures TLS, for both members and clients.
+//! Parses URLs, resolves names and configures TLS, for both members and clients.
 
+pub mod dns;
 pub mod initial_cluster;
 pub mod tls;
 pub mod url;

@@ -3,6 +3,7 @@
 //! The transport identifies the remote member, and treats frames after the handshake as opaque.
 //! `docs/internals/peers.md` lists its guarantees.
 
+mod address_book;
 mod dialer;
 mod duplicates;
 mod frame;
@@ -20,6 +21,7 @@ pub use listener::{Accept, AcceptedPipe, PeerListener};
 pub use resolver::{Resolve, ResolveFuture, SystemResolver};
 
 use crate::metrics::Traffic;
+use address_book::AddressBook;
 use almadia_command::MemberId;
 use almadia_identity::Identity;
 use almadia_member::handshake::PeerProcess;
@@ -87,6 +89,7 @@ pub struct LocalPeer {
     cut: watch::Sender<PeerIsolation>,
     traffic: Traffic,
     reverse: Arc<ReverseConnections>,
+    addresses: Arc<AddressBook>,
     process: PeerProcess,
     processes: Arc<ProcessTable>,
     /// The rejection message from a peer that identified this process as a duplicate.
@@ -109,6 +112,7 @@ impl From<PeerIdentity> for LocalPeer {
             cut: watch::Sender::new(PeerIsolation::None),
             traffic: Traffic::default(),
             reverse: Arc::default(),
+            addresses: Arc::default(),
             process: PeerProcess::new(RandomState::new().hash_one(()), &[]),
             processes: Arc::default(),
             duplicate_refusal: Arc::default(),
@@ -178,6 +182,8 @@ impl LocalPeer {
 
 #[cfg(test)]
 mod duplicate_tests;
+#[cfg(test)]
+mod failover_tests;
 #[cfg(test)]
 mod moved_tests;
 #[cfg(test)]

@@ -143,7 +143,7 @@ pub struct Server {
     local_peer: LocalPeer,
     log_times: WalLatencies,
     _peers: AbortOnDrop,
-    _duplicates: AbortOnDrop,
+    _connections: AbortOnDrop,
     /// Reloads certificates while the member runs.
     _certificates: Certificates,
     _marker: Marker,
@@ -340,8 +340,7 @@ impl Server {
         let target_size = TargetSizeWatch::new(config);
         let node = joining.start(Box::new(target_size), Box::new(threads)).await?;
         node.member().set_leader_priority(checked.leader_priority);
-        let member = node.member().clone();
-        let duplicates = dialer.detect_duplicates(Arc::new(move |peer| member.registered_peer_urls(peer)));
+        let upkeep = maintain_connections(dialer, node.member().clone());
         let advertised = config.advertise_peer_urls.clone();
         tokio::spawn(first_start::compare(node.member().clone(), advertised));
         tokio::spawn(first_start::warn_if_alone(node.member().clone(), config.clone()));
@@ -350,7 +349,7 @@ impl Server {
             local_peer,
             log_times,
             _peers: listening,
-            _duplicates: AbortOnDrop(peers.spawn(duplicates)),
+            _connections: AbortOnDrop(peers.spawn(upkeep)),
             _certificates: certificates,
             _marker: marker,
             _wal_dir: wal_dir,
@@ -374,6 +373,16 @@ impl Server {
     pub async fn shutdown(self) -> Result<(), ServerError> {
         Ok(self.node.shutdown().await?)
     }
+}
+
+/// Verifies the peers' processes, and keeps the connections that a failover needs. Runs until dropped.
+async fn maintain_connections(dialer: PeerDialer, member: Member) {
+    let registry = member.clone();
+    let registered = Arc::new(move |peer| registry.registered_peer_urls(peer));
+    tokio::join!(
+        dialer.clone().detect_duplicates(registered),
+        dialer.stay_connected(move || (member.failover_peers(), member.members().len())),
+    );
 }
 
 fn unix_time_ms() -> u64 {

@@ -29,6 +29,7 @@ const PLAIN_ANSWER: &[u8] =
 pub struct Acceptor {
     live: Reloadable<ServerConfig>,
     peer_hosts: Vec<String>,
+    origins: san_check::OriginCheck,
     files: TlsFiles,
 }
 
@@ -75,6 +76,7 @@ impl Acceptor {
             live,
             files,
             peer_hosts: Vec::new(),
+            origins: san_check::OriginCheck::default(),
         })
     }
 
@@ -153,7 +155,8 @@ impl Acceptor {
         if self.files.skips_origin {
             return Ok(());
         }
-        san_check::check(certificate, address, &self.peer_hosts)
+        self.origins
+            .check(certificate, address, &self.peer_hosts)
             .await
             .map_err(HandshakeFailure::Refused)
     }

@@ -1,12 +1,14 @@
 //! Verifies a peer's source address against the subject alternative names (SANs) of its certificate.
 //!
 //! As in etcd, a certificate without SANs is accepted from any address. Otherwise the source address must match one of
-//! its IP addresses or DNS names.
+//! its IP addresses or DNS names. A match by name is remembered, so that a peer can connect again while DNS is down.
 
 use super::certificate::CertificateInfo;
+use crate::dns::{self, FRESH_ANSWER_WAIT};
+use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 /// Timeout of a forward or reverse DNS lookup.
@@ -15,40 +17,114 @@ const LOOK_UP_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of certificate names to resolve. A member's certificate has fewer.
 const NAMES_MAX: usize = 32;
 
-/// Checks the peer's address against its certificate. The error describes the mismatch.
-pub(super) async fn check(
-    certificate: &CertificateInfo,
-    address: IpAddr,
-    peer_hosts: &[String],
-) -> Result<(), String> {
-    let address = address.to_canonical();
-    let (names, addresses) = (&certificate.dns_names, &certificate.addresses);
-    if names.is_empty() && addresses.is_empty() || addresses.contains(&address) {
-        return Ok(());
+/// Maximum number of remembered matches. The least recently used is dropped.
+const MATCHES_MAX: usize = 256;
+
+/// Checks source addresses, and remembers the host names that DNS has confirmed for them.
+#[derive(Debug, Default)]
+pub(super) struct OriginCheck(Mutex<VecDeque<(IpAddr, String)>>);
+
+trait NameService {
+    /// Returns `None` if the lookup fails.
+    async fn resolves_to(&self, host: &str, address: IpAddr) -> Option<bool>;
+
+    /// Performs a reverse lookup.
+    async fn host_of(&self, address: IpAddr) -> Option<String>;
+}
+
+struct SystemNames;
+
+impl NameService for SystemNames {
+    async fn resolves_to(&self, host: &str, address: IpAddr) -> Option<bool> {
+        let found = timeout(LOOK_UP_MAX, dns::lookup(host, 0)).await.ok()?.ok()?;
+        Some(found.iter().any(|found| found.ip().to_canonical() == address))
     }
-    for name in candidates(names, peer_hosts) {
-        let found = timeout(LOOK_UP_MAX, lookup_host((name.as_str(), 0))).await;
-        if let Ok(Ok(mut found)) = found
-            && found.any(|found| found.ip().to_canonical() == address)
-        {
+
+    async fn host_of(&self, address: IpAddr) -> Option<String> {
+        let asked = tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&address).ok());
+        timeout(LOOK_UP_MAX, asked).await.ok()?.ok()?
+    }
+}
+
+impl OriginCheck {
+    /// Checks the peer's address against its certificate. The error describes the mismatch.
+    pub(super) async fn check(
+        &self,
+        certificate: &CertificateInfo,
+        address: IpAddr,
+        peer_hosts: &[String],
+    ) -> Result<(), String> {
+        self.check_with(&SystemNames, certificate, address.to_canonical(), peer_hosts)
+            .await
+    }
+
+    async fn check_with(
+        &self,
+        dns: &impl NameService,
+        certificate: &CertificateInfo,
+        address: IpAddr,
+        peer_hosts: &[String],
+    ) -> Result<(), String> {
+        let (names, addresses) = (&certificate.dns_names, &certificate.addresses);
+        if names.is_empty() && addresses.is_empty() || addresses.contains(&address) {
             return Ok(());
         }
+        let is_covered = |host: &String| names.iter().any(|name| is_name_of(name, host));
+        let earlier = self
+            .matches()
+            .iter()
+            .find(|known| known.0 == address && is_covered(&known.1))
+            .cloned();
+        if let Some(earlier) = earlier {
+            if timeout(FRESH_ANSWER_WAIT, dns.resolves_to(&earlier.1, address)).await != Ok(Some(false)) {
+                self.remember(earlier);
+                return Ok(());
+            }
+            self.matches().retain(|known| *known != earlier);
+        }
+        let mut unresolved = Vec::new();
+        for name in candidates(names, peer_hosts) {
+            match dns.resolves_to(name, address).await {
+                Some(true) => {
+                    self.remember((address, name.clone()));
+                    return Ok(());
+                }
+                Some(false) => {}
+                None => unresolved.push(name.as_str()),
+            }
+        }
+        let host = dns.host_of(address).await.filter(is_covered);
+        self.remember((
+            address,
+            host.ok_or_else(|| mismatch(certificate, address, &unresolved))?,
+        ));
+        Ok(())
     }
-    if let Some(host) = host_of(address).await
-        && names.iter().any(|name| is_name_of(name, &host))
-    {
-        return Ok(());
+
+    fn remember(&self, found: (IpAddr, String)) {
+        let mut matches = self.matches();
+        matches.retain(|known| *known != found);
+        matches.push_front(found);
+        matches.truncate(MATCHES_MAX);
     }
-    let shown: Vec<String> = addresses
-        .iter()
-        .map(IpAddr::to_string)
-        .chain(names.iter().cloned())
-        .collect();
-    Err(format!(
-        "the peer connects from {address}, which does not match its certificate ({}); add the address to the \
+
+    fn matches(&self) -> MutexGuard<'_, VecDeque<(IpAddr, String)>> {
+        self.0.lock().expect("no panic while the matches are locked")
+    }
+}
+
+fn mismatch(certificate: &CertificateInfo, address: IpAddr, unresolved: &[&str]) -> String {
+    let addresses = certificate.addresses.iter().map(IpAddr::to_string);
+    let shown: Vec<String> = addresses.chain(certificate.dns_names.iter().cloned()).collect();
+    let dns = match unresolved {
+        [] => String::new(),
+        names => format!("DNS lookup of {} failed; check DNS, ", names.join(", ")),
+    };
+    format!(
+        "the peer connects from {address}, which does not match its certificate ({}); {dns}add the address to the \
          certificate, or set --peer-skip-client-san-verification",
         shown.join(", ")
-    ))
+    )
 }
 
 /// Returns the names to resolve. Wildcards expand to the matching peer hosts, because a pod has one name per Service
@@ -59,12 +135,6 @@ fn candidates<'a>(names: &'a [String], peer_hosts: &'a [String]) -> Vec<&'a Stri
         .iter()
         .filter(|host| wildcards.iter().any(|name| is_name_of(name, host)));
     covered.chain(exact.into_iter().take(NAMES_MAX)).collect()
-}
-
-/// Performs a reverse DNS lookup.
-async fn host_of(address: IpAddr) -> Option<String> {
-    let asked = tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&address).ok());
-    timeout(LOOK_UP_MAX, asked).await.ok()?.ok()?
 }
 
 /// Matches a host against a certificate name. As in etcd, a wildcard matches any number of labels here.
@@ -99,7 +169,7 @@ mod tests {
     }
 
     async fn check(certificate: &CertificateInfo, address: IpAddr) -> Result<(), String> {
-        super::check(certificate, address, &[]).await
+        OriginCheck::default().check(certificate, address, &[]).await
     }
 
     #[test]
@@ -127,6 +197,40 @@ mod tests {
             "{refused}"
         );
         assert!(check(&facts(&["localhost"], &[]), elsewhere).await.is_err());
+    }
+
+    /// Resolves every name to one address, fails if that is `None`, or hangs if it is unspecified.
+    impl NameService for Option<IpAddr> {
+        async fn resolves_to(&self, _: &str, address: IpAddr) -> Option<bool> {
+            if self.is_some_and(|found| found.is_unspecified()) {
+                std::future::pending::<()>().await;
+            }
+            self.map(|found| found == address)
+        }
+
+        async fn host_of(&self, _: IpAddr) -> Option<String> {
+            None
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn earlier_match_holds_until_dns_contradicts_it() {
+        let [old, new, hangs] = [[192, 0, 2, 1], [192, 0, 2, 2], [0; 4]].map(IpAddr::from);
+        let origins = OriginCheck::default();
+        for (dns, name, source, expected) in [
+            (None, "a", old, "DNS lookup of a failed"),
+            (Some(old), "a", old, "accepted"),
+            (None, "a", old, "accepted"),
+            (Some(hangs), "a", old, "accepted"),
+            (None, "b", old, "DNS lookup of b failed"),
+            (None, "a", new, "DNS lookup of a failed"),
+            (Some(new), "a", old, "does not match"),
+            (None, "a", old, "DNS lookup of a failed"),
+        ] {
+            let checked = origins.check_with(&dns, &facts(&[name], &[]), source, &[]).await;
+            let outcome = checked.err().unwrap_or("accepted".to_owned());
+            assert!(outcome.contains(expected), "{dns:?} {name} {source}: {outcome}");
+        }
     }
 
     #[test]

@@ -1,8 +1,10 @@
 //! Dials peers: resolves their names, tries every address, and performs the handshake.
 //!
-//! `moved` has the fallbacks for a peer that is unreachable at its URLs.
+//! `fallback` reaches a peer that cannot be dialed, over the connections that `spare` keeps open.
 
-mod moved;
+mod fallback;
+mod lookup;
+mod spare;
 mod verify;
 
 use super::duplicates::{DUPLICATE_PREFIX, VerdictReceiver};
@@ -11,7 +13,7 @@ use super::pump::ConnectionResource;
 use super::resolver::{Resolve, SystemResolver};
 use super::reverse::Route;
 use super::socket::{PeerStream, RemoteAddress};
-use super::{CONNECT_MAX, HANDSHAKE_MAX, LocalPeer, RESOLVE_MAX, handshake, pump};
+use super::{CONNECT_MAX, HANDSHAKE_MAX, LocalPeer, handshake, pump};
 use crate::log_throttle::SharedLogThrottle;
 use crate::transport::Socket;
 use almadia_command::MemberId;
@@ -19,7 +21,6 @@ use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, P
 use almadia_member::bootstrap::InitialPeer;
 use almadia_member::handshake::Hello;
 use almadia_net::tls::Connector;
-use almadia_net::url::ClientUrl;
 use std::sync::Arc;
 use tokio::time::timeout;
 
@@ -37,8 +38,12 @@ pub struct PeerDialer {
 /// An error from dialing one address.
 enum DialAttemptError {
     Unreachable(String),
+    Dns(String),
     Refused(String),
 }
+
+/// The URL that was dialed, and the error.
+type FailedAttempt = (String, DialAttemptError);
 
 impl PeerDialer {
     /// Creates a dialer with the given local identity.
@@ -73,67 +78,44 @@ impl PeerDialer {
         self
     }
 
-    async fn connect(self, to: PeerAddress, lane: Lane) -> Result<Pipe, DialError> {
-        let hello = self.who.hello(to.member, &to.name, lane as u8);
-        match self.connect_to(&to.urls, &hello).await {
-            Ok(pipe) => Ok(pipe),
-            Err(error) => self.reach_moved(&to.urls, &hello, &error).await.ok_or(error),
-        }
+    /// Dials the peer's registered URLs, and records whether DNS or a certificate prevents that.
+    async fn connect_to_registered(&self, urls: &[String], hello: &Hello) -> Result<Pipe, DialError> {
+        let connected = self.connect_to(urls, hello).await;
+        let is_dns_or_certificate = match &connected {
+            Err((_, DialAttemptError::Dns(_))) => true,
+            // A peer's refusal has only its text.
+            Err((_, DialAttemptError::Refused(reason))) => reason.contains("certificate"),
+            _ => false,
+        };
+        let name = hello.to_name.clone();
+        let connected = connected.map_err(|(url, error)| match error {
+            DialAttemptError::Unreachable(reason) | DialAttemptError::Dns(reason) => {
+                DialError::Unreachable { name, url, reason }
+            }
+            DialAttemptError::Refused(reason) => DialError::Refused { name, reason },
+        });
+        let error = connected.as_ref().err().filter(|_| is_dns_or_certificate);
+        self.who
+            .addresses
+            .set_dns_or_certificate_error(hello.to, error.map(ToString::to_string));
+        connected
     }
 
     /// Tries all addresses of all URLs in order, and uses the first that reaches the peer.
-    async fn connect_to(&self, urls: &[String], hello: &Hello) -> Result<Pipe, DialError> {
-        let mut last = (
-            String::new(),
-            DialAttemptError::Unreachable("the peer has no URL".to_owned()),
-        );
-        for text in urls {
-            let (host, addresses) = match self.resolve(text).await {
-                Ok(resolved) => resolved,
-                Err(reason) => {
-                    last = keep(last, (text.clone(), DialAttemptError::Unreachable(reason)));
-                    continue;
-                }
-            };
-            for address in addresses {
-                let route = Route {
-                    address: address.clone(),
-                    tls_host: host.clone(),
-                };
-                match self.attempt(route, hello).await {
-                    Ok(pipe) => return Ok(pipe),
-                    Err(attempt) => last = keep(last, (format!("{text} ({address})"), attempt)),
-                }
+    async fn connect_to(&self, urls: &[String], hello: &Hello) -> Result<Pipe, FailedAttempt> {
+        let mut last = None;
+        for url in urls {
+            match self.connect_to_url(url, hello).await {
+                Ok(pipe) => return Ok(pipe),
+                Err(failed) => keep(&mut last, failed),
             }
         }
-        let name = hello.to_name.clone();
-        Err(match last {
-            (url, DialAttemptError::Unreachable(reason)) => DialError::Unreachable { name, url, reason },
-            (_, DialAttemptError::Refused(reason)) => DialError::Refused { name, reason },
-        })
-    }
-
-    /// Resolves a URL to its addresses. For a TLS URL, also returns the host name that the certificate must match.
-    async fn resolve(&self, text: &str) -> Result<(Option<String>, Vec<RemoteAddress>), String> {
-        let url = match ClientUrl::parse(text).map_err(|error| error.to_string())? {
-            ClientUrl::Net(url) => url,
-            // As in etcd, which reads such a URL like any other: host, port, path.
-            ClientUrl::Unix { is_tls, path } => {
-                let host = path.to_str().and_then(|path| path.split([':', '/']).next());
-                let host = host.filter(|host| !host.is_empty()).unwrap_or("localhost");
-                let host = is_tls.then(|| host.to_owned());
-                return Ok((host, vec![RemoteAddress::Unix(path)]));
-            }
-        };
-        let found = timeout(RESOLVE_MAX, self.resolver.resolve(&url.host, url.port)).await;
-        let addresses = found
-            .map_err(|_| "DNS lookup timed out".to_owned())?
-            .map_err(|error| error.to_string())?;
-        if addresses.is_empty() {
-            return Err("DNS lookup returned no address".to_owned());
-        }
-        let host = url.is_tls.then_some(url.host);
-        Ok((host, addresses.into_iter().map(RemoteAddress::Net).collect()))
+        Err(last.unwrap_or_else(|| {
+            (
+                String::new(),
+                DialAttemptError::Unreachable("the peer has no URL".to_owned()),
+            )
+        }))
     }
 
     async fn attempt(&self, route: Route, hello: &Hello) -> Result<Pipe, DialAttemptError> {
@@ -198,6 +180,9 @@ impl PeerDialer {
                     }
                     _ => {}
                 }
+                if let Some(alert) = error.tls_error() {
+                    return DialAttemptError::Refused(almadia_net::tls::wording(alert, &hello.to_name));
+                }
                 match error.is_refusal() {
                     true => DialAttemptError::Refused(error.to_string()),
                     false => DialAttemptError::Unreachable(error.to_string()),
@@ -250,6 +235,10 @@ impl PeerNetwork for PeerDialer {
     fn dial(&self, to: PeerAddress, lane: Lane) -> DialFuture {
         Box::pin(self.clone().connect(to, lane))
     }
+
+    fn dns_or_certificate_error(&self, peer: MemberId) -> Option<String> {
+        self.who.addresses.dns_or_certificate_error(peer)
+    }
 }
 
 /// Returns the lane of a locally created hello.
@@ -259,10 +248,14 @@ fn lane_of(hello: &Hello) -> Lane {
         .expect("a member dials only lanes that it knows")
 }
 
-/// Keeps the more informative error, preferring a rejection to an unreachable address.
-fn keep(last: (String, DialAttemptError), next: (String, DialAttemptError)) -> (String, DialAttemptError) {
-    match (&last.1, &next.1) {
-        (DialAttemptError::Refused(_), DialAttemptError::Unreachable(_)) => last,
-        _ => next,
+/// Keeps the more informative error, or else the later one.
+fn keep(last: &mut Option<FailedAttempt>, next: FailedAttempt) {
+    let rank = |(_, error): &FailedAttempt| match error {
+        DialAttemptError::Unreachable(_) => 0,
+        DialAttemptError::Dns(_) => 1,
+        DialAttemptError::Refused(_) => 2,
+    };
+    if last.as_ref().is_none_or(|last| rank(last) <= rank(&next)) {
+        *last = Some(next);
     }
 }

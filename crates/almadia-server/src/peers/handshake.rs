@@ -48,6 +48,14 @@ impl HandshakeError {
         matches!(self, Self::Frame(FrameError::Io(_)))
     }
 
+    /// Returns the TLS error, if any. In TLS 1.3, a dialer learns at its first read that its certificate was rejected.
+    pub(super) fn tls_error(&self) -> Option<&tokio_rustls::rustls::Error> {
+        match self {
+            Self::Frame(FrameError::Io(error)) => error.get_ref()?.downcast_ref(),
+            _ => None,
+        }
+    }
+
     /// Returns true if either side rejected the handshake, as opposed to a connection failure.
     pub(super) fn is_refusal(&self) -> bool {
         matches!(
@@ -80,6 +88,8 @@ pub(super) struct RemotePeer {
     /// The peer's process, or `None` if it runs an earlier release.
     pub(super) process: Option<PeerProcess>,
     pub(super) verdict: Option<VerdictReceiver>,
+    /// Whether the listener confirmed an offer. Earlier releases do not, and close each offer when the next arrives.
+    pub(super) keeps_several_offers: bool,
 }
 
 /// Performs the dialer's side of the handshake: sends a hello, then validates and returns the peer's.
@@ -114,6 +124,7 @@ where
                 hello: theirs,
                 process,
                 verdict,
+                keeps_several_offers: is_offering(&frame),
             })
         }
         FirstFrame::Refusal(reason) => Err(HandshakeError::RefusedByPeer(reason)),
@@ -179,9 +190,23 @@ where
         hello: theirs,
         process,
         verdict: admitted?,
+        keeps_several_offers: false,
     };
-    say(stream, &who.process.append_to(ours.encode())).await?;
+    let hello = match purpose {
+        ConnectionPurpose::Offer => ours.encode_offering(),
+        _ => ours.encode(),
+    };
+    say(stream, &who.process.append_to(hello)).await?;
     Ok((remote, purpose))
+}
+
+/// Responds to any hello with a rejection.
+pub(super) async fn refuse<S>(stream: &mut S, reason: &str) -> Result<(), FrameError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    read_one(stream, HELLO_BYTES_MAX).await?;
+    say(stream, &encode_refusal(reason)).await
 }
 
 async fn say<S: AsyncWrite + Unpin>(stream: &mut S, frame: &[u8]) -> Result<(), FrameError> {

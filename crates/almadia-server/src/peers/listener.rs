@@ -6,7 +6,9 @@
 use super::handshake::{ConnectionPurpose, HandshakeError, RemotePeer};
 use super::reverse::OfferedConnection;
 use super::socket::{PeerStream, RemoteAddress};
-use super::{CONNECTIONS_MAX, HANDSHAKE_MAX, HANDSHAKES_MAX, LocalPeer, handshake, pump, socket};
+use super::{
+    CONNECT_MAX, CONNECTIONS_MAX, HANDSHAKE_MAX, HANDSHAKES_MAX, LocalPeer, handshake, pump, socket,
+};
 use crate::handshakes::PendingHandshakes;
 use crate::listen::{self, BoundListener, ListenError, ListenerProtocol};
 use crate::log_throttle::SharedLogThrottle;
@@ -172,17 +174,25 @@ impl ListenerContext {
         let RemotePeer {
             hello: theirs,
             verdict,
+            process,
             ..
         } = remote;
         let Ok(connection) = self.connections.clone().try_acquire_owned() else {
             return self.complain_of_number(&theirs.from_name, &peer);
         };
         stranger.end_as_peer();
+        if let RemoteAddress::Net(source) = peer
+            && theirs.cluster.get() != 0
+            && theirs.cluster == self.who.cluster()
+        {
+            self.who.addresses.note_source(theirs.from, source);
+        }
         if purpose == ConnectionPurpose::Offer {
             let offered = OfferedConnection {
                 stream,
                 address: peer,
                 is_secure,
+                process,
                 permit: connection,
             };
             return self.who.reverse.keep(theirs.from, offered);
@@ -213,10 +223,18 @@ impl ListenerContext {
         let Some(tls) = &self.tls else {
             return Ok((PeerStream::Plain(stream), false));
         };
-        let shaken = tls.accept(stream).await?;
+        let mut shaken = tls.accept(stream).await?;
         // A peer on a unix socket is on this machine, and has no other address.
-        if let (Some(certificate), RemoteAddress::Net(address)) = (&shaken.certificate, peer) {
-            tls.check_origin(certificate, address.ip()).await?;
+        if let (Some(certificate), RemoteAddress::Net(address)) = (&shaken.certificate, peer)
+            && let Err(failure) = tls.check_origin(certificate, address.ip()).await
+        {
+            // Without the reason, the peer would report this member as down.
+            let _ = timeout(
+                CONNECT_MAX,
+                handshake::refuse(&mut shaken.stream, &failure.to_string()),
+            )
+            .await;
+            return Err(failure);
         }
         let is_secure = shaken.certificate.is_some() || tls.is_automatic();
         Ok((PeerStream::Accepted(shaken.stream), is_secure))

@@ -7,7 +7,6 @@ use std::future::Future;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
-use tokio::net::lookup_host;
 
 /// The future of a pending name resolution.
 pub type ResolveFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
@@ -30,7 +29,7 @@ impl Resolve for SystemResolver {
             if is_unlisted_localhost(&host, hosts_file) {
                 return Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]);
             }
-            Ok(lookup_host((host.as_str(), port)).await?.collect())
+            almadia_net::dns::lookup(&host, port).await
         })
     }
 }

@@ -1,19 +1,30 @@
 //! Tracks reverse connections, which are the fallback for peers that cannot be dialed.
 //!
-//! A member that restarts at a new address can dial its peers, but they cannot dial it. Each member therefore offers an
-//! idle connection to every peer that it has dialed. If the peer's own dial fails, it uses that connection, and the
-//! member offers another. This module holds the state of both sides; `dialer.rs` opens and uses the connections.
+//! A member that restarts at a new address can dial its peers, but they cannot dial it. After a certificate has expired,
+//! neither can dial. Each member therefore offers idle connections to every peer that it has dialed. If the peer's own
+//! dial fails, it uses one of them, and the member offers another. This module holds the state of both sides.
 
 use super::CONNECT_MAX;
 use super::socket::{PeerStream, RemoteAddress};
 use almadia_command::MemberId;
+use almadia_member::handshake::PeerProcess;
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Waker};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, timeout_at};
+
+/// Maximum number of idle connections from one peer; the oldest is closed. A new leader needs two for the control lane,
+/// one for entries, and another for each conflict while it searches for the end of the follower's log.
+pub(super) const OFFERS_MAX: usize = 12;
+
+/// In a large cluster, a member divides this many offers among its peers to save file descriptors, but makes each at
+/// least [`OFFERS_MIN`].
+const ALL_OFFERS_MAX: usize = 48;
+const OFFERS_MIN: usize = 4;
 
 /// A reverse connection from a peer that has passed all checks for inbound connections.
 #[derive(Debug)]
@@ -22,6 +33,7 @@ pub(super) struct OfferedConnection {
     pub address: RemoteAddress,
     /// Whether the connection can replace an `https://` URL: it uses TLS with a verified certificate, or auto-TLS.
     pub is_secure: bool,
+    pub process: Option<PeerProcess>,
     /// The connection's slot in the limit on accepted connections.
     pub permit: OwnedSemaphorePermit,
 }
@@ -36,7 +48,7 @@ impl OfferedConnection {
 }
 
 /// The address at which a peer was last reached.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Route {
     pub address: RemoteAddress,
     /// The host name that the peer's certificate must match, or `None` without TLS.
@@ -46,11 +58,20 @@ pub(super) struct Route {
 /// A reference count held by each open outbound connection.
 pub(super) type RouteGuard = Arc<()>;
 
-#[derive(Debug)]
-enum ReverseConnectionSlot {
-    Ready(OfferedConnection),
-    /// The connection was used, and a replacement is expected before this deadline.
-    Expected(Instant),
+#[derive(Debug, Default)]
+struct ReverseConnectionSlot {
+    /// The connections of one process, the newest last.
+    ready: Vec<OfferedConnection>,
+    /// A connection was taken, and its replacement is expected before this deadline.
+    expected_until: Option<Instant>,
+    /// A reference count held by each connection that carries a lane.
+    in_use: Arc<()>,
+}
+
+impl ReverseConnectionSlot {
+    fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.in_use) > 1
+    }
 }
 
 /// Reverse connections received from peers, and the routes for opening reverse connections to them.
@@ -58,49 +79,74 @@ enum ReverseConnectionSlot {
 pub(super) struct ReverseConnections {
     offered: Mutex<BTreeMap<MemberId, ReverseConnectionSlot>>,
     arrived: Notify,
+    members_count: AtomicUsize,
     routes: watch::Sender<BTreeMap<MemberId, (Route, RouteGuard)>>,
 }
 
 impl ReverseConnections {
-    /// Stores a peer's reverse connection, replacing the previous one, and discards those of disconnected peers.
+    pub(super) fn set_members_count(&self, count: usize) {
+        self.members_count.store(count, Ordering::Relaxed);
+    }
+
+    /// Returns the number of connections to offer to each peer.
+    pub(super) fn offers_count(&self) -> usize {
+        let peers_count = self.members_count.load(Ordering::Relaxed).max(2) - 1;
+        (ALL_OFFERS_MAX / peers_count).clamp(OFFERS_MIN, OFFERS_MAX)
+    }
+
+    /// Stores a peer's reverse connection, and discards closed ones and those of the peer's earlier process.
     pub(super) fn keep(&self, peer: MemberId, offered: OfferedConnection) {
         let mut slots = self.slots();
-        slots.retain(|_, slot| match slot {
-            ReverseConnectionSlot::Ready(offered) => offered.is_open(),
-            ReverseConnectionSlot::Expected(until) => Instant::now() < *until,
+        slots.retain(|_, slot| {
+            slot.ready.retain_mut(OfferedConnection::is_open);
+            !slot.ready.is_empty() || slot.is_in_use() || slot.expected_until > Some(Instant::now())
         });
-        slots.insert(peer, ReverseConnectionSlot::Ready(offered));
+        let ready = &mut slots.entry(peer).or_default().ready;
+        ready.retain(|earlier| earlier.process == offered.process);
+        if ready.len() == OFFERS_MAX {
+            ready.remove(0);
+        }
+        ready.push(offered);
         self.arrived.notify_waiters();
     }
 
-    /// Takes the peer's reverse connection. Waits for a replacement only if another lane's dial has just taken it.
+    /// Takes a reverse connection. Waits for a replacement only if another lane's dial has just taken the last one.
     pub(super) async fn take(&self, peer: MemberId, needs_tls: bool) -> Option<OfferedConnection> {
         loop {
             let arrived = self.arrived.notified();
             let until = {
                 let mut slots = self.slots();
-                match slots.remove(&peer)? {
-                    ReverseConnectionSlot::Ready(offered) if needs_tls && !offered.is_secure => {
-                        slots.insert(peer, ReverseConnectionSlot::Ready(offered));
-                        return None;
-                    }
-                    ReverseConnectionSlot::Ready(mut offered) => {
-                        return offered.is_open().then(|| {
-                            slots.insert(
-                                peer,
-                                ReverseConnectionSlot::Expected(Instant::now() + CONNECT_MAX),
-                            );
-                            offered
-                        });
-                    }
-                    ReverseConnectionSlot::Expected(until) => {
-                        slots.insert(peer, ReverseConnectionSlot::Expected(until));
-                        until
-                    }
+                let slot = slots.get_mut(&peer)?;
+                if !slot.ready.is_empty() {
+                    slot.expected_until = None;
+                    slot.ready.retain_mut(OfferedConnection::is_open);
+                    let newest = slot
+                        .ready
+                        .iter()
+                        .rposition(|offered| offered.is_secure || !needs_tls)?;
+                    slot.expected_until = Some(Instant::now() + CONNECT_MAX);
+                    return Some(slot.ready.remove(newest));
                 }
+                slot.expected_until?
             };
             timeout_at(until, arrived).await.ok()?;
         }
+    }
+
+    /// Counts a reverse connection of `peer` as in use until the result is dropped.
+    pub(super) fn note_use(&self, peer: MemberId) -> Arc<()> {
+        self.slots().entry(peer).or_default().in_use.clone()
+    }
+
+    pub(super) fn is_in_use(&self, peer: MemberId) -> bool {
+        self.slots()
+            .get(&peer)
+            .is_some_and(ReverseConnectionSlot::is_in_use)
+    }
+
+    #[cfg(test)]
+    pub(super) fn ready_count(&self, peer: MemberId) -> usize {
+        self.slots().get(&peer).map_or(0, |slot| slot.ready.len())
     }
 
     /// Records a successful dial, after which the peer is offered reverse connections.

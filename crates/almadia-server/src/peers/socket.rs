@@ -5,6 +5,7 @@ use rustix::net::sockopt;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -87,6 +88,24 @@ pub(super) enum PeerStream {
     Accepted(Box<server::TlsStream<Socket>>),
     /// An outbound TLS connection.
     Dialed(Box<client::TlsStream<Socket>>),
+}
+
+impl PeerStream {
+    /// Makes the current runtime poll the socket, so that its frames do not also wake the runtime that accepted it.
+    /// If that fails, the connection is only slower.
+    pub(super) fn move_to_current_runtime(&mut self) {
+        let socket = match self {
+            Self::Plain(socket) => socket,
+            Self::Accepted(stream) => stream.get_mut().0,
+            Self::Dialed(stream) => stream.get_mut().0,
+        };
+        if let Socket::Tcp(stream) = socket
+            && let Ok(descriptor) = stream.as_fd().try_clone_to_owned()
+            && let Ok(moved) = TcpStream::from_std(descriptor.into())
+        {
+            *stream = moved;
+        }
+    }
 }
 
 /// Used only during the handshake. The stream is then split into read and write halves.

@@ -101,7 +101,8 @@ async fn listener_verifies_dialer_certificate() {
     let url = "https://127.0.0.1:PORT";
 
     let mut two = listening(office.mutual(Scope::Peer, "m2")).await;
-    assert!(dial(&two, &elsewhere, url).await.is_err(), "from another address");
+    let error = dial(&two, &elsewhere, url).await.unwrap_err().to_string();
+    assert!(error.contains("does not match its certificate"), "{error}");
     let silent = TlsFiles {
         certificate: None,
         key: None,

@@ -3,7 +3,6 @@
 use super::PeerDialer;
 use crate::peers::duplicates::{MemberClaim, VerificationResult};
 use crate::peers::handshake::ConnectionPurpose;
-use crate::peers::reverse::Route;
 use almadia_command::MemberId;
 use almadia_consensus::Lane;
 use std::sync::Arc;
@@ -43,14 +42,10 @@ impl PeerDialer {
         // An earlier release passes the connection on to the lane's service, and this lane's is not disturbed by that.
         let hello = self.who.hello(member, "", Lane::Founding as u8);
         for url in urls {
-            let (tls_host, mut addresses) = self.resolve(&url).await.unwrap_or_default();
+            let mut routes = self.resolve(&url).await.unwrap_or_default();
             // If one name leads to both processes, all peers must choose the same one.
-            addresses.sort_by_cached_key(ToString::to_string);
-            for address in addresses {
-                let route = Route {
-                    address,
-                    tls_host: tls_host.clone(),
-                };
+            routes.sort_by_cached_key(|route| route.address.to_string());
+            for route in routes {
                 match self.open(&route, &hello, ConnectionPurpose::Probe).await {
                     Ok((_, theirs)) if theirs.process == Some(process) => {
                         return VerificationResult::Registered;
