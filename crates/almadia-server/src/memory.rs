@@ -127,8 +127,17 @@ fn available_bytes(root: &Path) -> Option<u64> {
     let machine = bytes_after("MemTotal:", &read("proc/meminfo")?)?;
     let groups = read("proc/self/cgroup").unwrap_or_default();
     let bounds = bound_files(&groups);
-    let bounds = bounds.iter().filter_map(|file| read(file)?.trim().parse().ok());
+    let bounds = bounds.iter().filter_map(|file| parse_limit(&read(file)?));
     Some(bounds.fold(machine, u64::min))
+}
+
+/// Parses a file that has only a limit, or cgroup v1's `memory.stat`, whose limit includes ancestors that a container
+/// cannot see.
+fn parse_limit(text: &str) -> Option<u64> {
+    let inherited = text
+        .lines()
+        .find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+    inherited.unwrap_or(text).trim().parse().ok()
 }
 
 /// Parses the KiB value on the line that starts with `name`, and returns it in bytes.
@@ -150,7 +159,9 @@ fn bound_files(groups: &str) -> Vec<String> {
         let (mount, names): (&str, &[&str]) = match controllers {
             // Above `memory.high` the kernel stalls the process, which is as bad for a member as being killed.
             "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
-            "memory" => ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"]),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                ("sys/fs/cgroup/memory", &["memory.limit_in_bytes", "memory.stat"])
+            }
             _ => continue,
         };
         let mut group = group.trim_end_matches('/');
@@ -180,6 +191,12 @@ mod tests {
         assert_eq!(available_bytes(root.path()), None);
         write("proc/meminfo", "MemTotal:       1000 kB\nMemFree: 1 kB\n");
         assert_eq!(available_bytes(root.path()), Some(1_024_000));
+        write("proc/self/cgroup", "4:hugetlb,memory:/task/container\n");
+        write(
+            "sys/fs/cgroup/memory/memory.stat",
+            "rss 1\nhierarchical_memory_limit 600000\nhierarchical_memsw_limit 700000\n",
+        );
+        assert_eq!(available_bytes(root.path()), Some(600_000));
         write("proc/self/cgroup", "0::/a/b\n3:cpu:/x\nbroken\n");
         write("sys/fs/cgroup/a/b/memory.max", "max\n");
         assert_eq!(available_bytes(root.path()), Some(1_024_000));
@@ -214,7 +231,9 @@ mod tests {
             bound_files("4:memory:/c\n0::/\n"),
             [
                 "sys/fs/cgroup/memory/c/memory.limit_in_bytes",
+                "sys/fs/cgroup/memory/c/memory.stat",
                 "sys/fs/cgroup/memory/memory.limit_in_bytes",
+                "sys/fs/cgroup/memory/memory.stat",
                 "sys/fs/cgroup/memory.max",
                 "sys/fs/cgroup/memory.high",
             ]
