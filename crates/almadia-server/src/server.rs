@@ -3,6 +3,7 @@
 //! [`Node`] defines the startup and shutdown sequence. Any failure aborts startup with a single error. The binary adds
 //! the client protocol through [`run_checked`].
 
+mod cpu_limit;
 mod storage;
 
 use crate::clients::{ClientListener, ListenerKind};
@@ -172,6 +173,7 @@ pub fn run_checked(checked: &CheckedConfig, serve: ServeFromStart<'_>) -> Result
     let apply = runtime("apply", 1, None)?;
     let disk_threads_max = memory::disk_threads_max(config.memory_bytes_max);
     let clients = runtime("client", config.client_threads_count, Some(disk_threads_max))?;
+    clients.spawn(cpu_limit::report_changes());
     // Boxed for the same reason as the commands' `Foreground`.
     let serving: Pin<Box<dyn Future<Output = Result<(), ServerError>> + '_>> =
         Box::pin(run_until_stopped(checked, peers.handle(), apply.handle(), serve));
