@@ -10,6 +10,7 @@ import subprocess
 from pathlib import Path
 from typing import Any, Self
 
+from lib.cluster import Certificates
 from lib.member import LOOPBACK, free_port
 from lib.outcome import retryable, skip, wait_for
 
@@ -43,11 +44,12 @@ def attributes(owner: dict[str, Any]) -> dict[str, Any]:
 
 
 class Collector:
-    """Receives OTLP/gRPC on `address` and on `socket`, and appends it to a file. Leaving the `with` block kills it."""
+    """Receives OTLP/gRPC on `address`, `tls_address` and `socket`, into a file. Leaving the `with` block kills it."""
 
     def __init__(self, binary: Path, directory: Path) -> None:
         self._binary, self._directory, self._port = binary, directory, free_port()
         self.address, self.socket = f"{LOOPBACK}:{self._port}", directory / "otlp.sock"
+        self.tls_address, self.certificates = f"{LOOPBACK}:{free_port()}", Certificates(directory, set())
         self._output = directory / "spans.json"
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -58,7 +60,10 @@ class Collector:
         self.kill()
 
     def start(self) -> None:
+        files = self.certificates
+        tls = {"cert_file": str(files.member_cert), "key_file": str(files.member_key), "client_ca_file": str(files.ca)}
         receivers = {
+            "otlp/tls": {"protocols": {"grpc": {"endpoint": self.tls_address, "tls": tls}}},
             "otlp": {"protocols": {"grpc": {"endpoint": self.address}}},
             "otlp/unix": {"protocols": {"grpc": {"endpoint": str(self.socket), "transport": "unix"}}},
         }

@@ -99,13 +99,13 @@ def check_members(cluster: Cluster, collector: Collector) -> None:
         calls = children(spans, CALLER_ID)
         expect("children of the caller's span", [call.name for call in calls], ["etcdserverpb.KV/Put"])
         found = check_write(spans, calls[0], "put").attributes
-        expected = {"service.name": "etcd", "service.instance.id": member.name, "key": "sampled"}
+        expected = {"service.name": "etcd", "service.instance.id": member.name, "key": "sampled", "zone": "a,b"}
         expect("attributes", found, expected)
     # A member exports in order, so the spans of its earlier requests would have arrived.
     found_keys = re.findall(r"unsampled-\w+|without-context-\w+", collector.text())
     expect("other requests with spans", found_keys, ["without-context-m2"])
     check_no_values(collector)
-    print("ok: the leader and the followers export the stages of sampled writes, over TCP and a Unix socket")
+    print("ok: the leader and the followers export the stages of sampled writes, over TCP, TLS and a Unix socket")
 
 
 def check_api_server(cluster: Cluster, collector: Collector) -> None:
@@ -190,19 +190,23 @@ def check_shutdown(cluster: Cluster, collector: Collector) -> None:
     print("ok: a stopping member exports its last spans, and abandons them if the collector hangs")
 
 
-def member_spec(name: str, address: str, *flags: str) -> MemberSpec:
+def member_spec(name: str, address: str, *flags: str, **files: Path) -> MemberSpec:
+    env = {f"OTEL_EXPORTER_OTLP_{option}": str(path) for option, path in files.items()}
+    env["OTEL_RESOURCE_ATTRIBUTES"] = "zone=a%2Cb"
     tracing = [f"--distributed-tracing-address={address}", f"--distributed-tracing-instance-id={name}"]
-    return MemberSpec(flags=["--election-timeout=5000", "--enable-distributed-tracing", *tracing, *flags])
+    return MemberSpec(flags=["--election-timeout=5000", "--enable-distributed-tracing", *tracing, *flags], env=env)
 
 
 def main() -> None:
     make_timeouts_retryable()
     binary = build()
     with tempfile.TemporaryDirectory() as directory, Collector(binary, Path(directory)) as collector:
+        files = collector.certificates
+        tls = {"CERTIFICATE": files.ca, "CLIENT_CERTIFICATE": files.client_cert, "CLIENT_KEY": files.client_key}
         specs = [
             member_spec("m0", collector.address),
             member_spec("m1", f"unix://{collector.socket}"),
-            member_spec("m2", collector.address, "--distributed-tracing-sampling-rate=1000000"),
+            member_spec("m2", collector.tls_address, "--distributed-tracing-sampling-rate=1000000", **tls),
         ]
         with Cluster(specs) as cluster:
             collector.start()

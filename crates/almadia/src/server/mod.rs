@@ -26,6 +26,7 @@ mod reference;
 mod root_password;
 mod run;
 mod suggestion;
+mod systemd;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -209,7 +209,7 @@ async fn say_when_ready(member: Member, addresses: String, others: String) {
     // etcd's message: test containers and scripts wait for it.
     tracing::info!("ready to serve client requests");
     // As etcd does for systemd units of type "notify": without it systemd would stop the member as one that never started.
-    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+    if let Err(error) = super::systemd::notify_ready() {
         tracing::warn!(%error, "failed to notify systemd that the member is ready; check NOTIFY_SOCKET");
     }
 }

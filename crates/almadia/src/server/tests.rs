@@ -742,3 +742,17 @@ fn http_and_metrics_listeners_are_configurable() {
     assert!(settings.warnings.is_empty(), "{:?}", settings.warnings);
     complaint("--listen-metrics-urls=nonsense", "listen-metrics-urls");
 }
+
+#[test]
+fn config_file_without_settings_is_reported() {
+    for (path, file) in [
+        ("a", ""),
+        ("a", "# name: a\n"),
+        ("a", "{}"),
+        ("a", "name:\n"),
+        ("", ""),
+    ] {
+        let values = gather(&format!("--config-file={path}"), &[], file.as_bytes()).unwrap();
+        assert!(values.warnings.concat().contains("--config-file"), "{file:?}");
+    }
+}

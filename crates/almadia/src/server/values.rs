@@ -52,6 +52,8 @@ pub struct RawSettings {
     pub pod: PodInfo,
     /// The address by which others can probably reach this machine, if it has one.
     pub host: Option<String>,
+    /// The `OTEL_` variables that are not blank, which also apply with a config file.
+    pub otel: BTreeMap<String, String>,
     given: BTreeMap<&'static str, RawValue>,
     /// Warnings for the operator about these settings.
     pub warnings: Vec<String>,
@@ -107,6 +109,7 @@ impl RawSettings {
     ) -> Result<Self, ConfigError> {
         let mut values = Self {
             pod: PodInfo::of(environment),
+            otel: super::distributed_tracing::variables(environment),
             ..Self::default()
         };
         let unknown = values.take_environment(environment);
@@ -118,6 +121,11 @@ impl RawSettings {
             for (key, _) in unknown.iter().filter(|(_, text)| !says_no(text)) {
                 variables::check_unknown(key, |name| values.text(name).is_some())?;
             }
+            if flags.contains_key("config-file") {
+                values
+                    .warnings
+                    .push("ignoring --config-file: its value is empty".to_owned());
+            }
             values.warn_of_unknown(&unknown);
             return Ok(values);
         };
@@ -125,10 +133,16 @@ impl RawSettings {
         let document = read_file(&path).map_err(|error| wrong(format!("cannot read the file: {error}")))?;
         let mut from_file = Self {
             pod: values.pod.clone(),
+            otel: values.otel.clone(),
             ..Self::default()
         };
         for entry in file::read(&document).map_err(wrong)? {
             from_file.take_entry(&path, entry)?;
+        }
+        if from_file.given.is_empty() {
+            from_file.warnings.push(format!(
+                "--config-file {path} contains no settings; starting with the defaults"
+            ));
         }
         let others: Vec<&str> = values
             .given

@@ -40,8 +40,8 @@ pub(super) fn check_encoding(warnings: &mut Vec<String>) -> Result<(), ConfigErr
             Some((_, name)) if concerns_safety(&name) => {
                 return Err(ConfigError::new(format!("{key}: the value is not valid UTF-8")));
             }
-            Some(_) => warnings.push(format!("ignoring {key}: the value is not valid UTF-8")),
-            None => {}
+            None if !key.starts_with("OTEL_") => {}
+            _ => warnings.push(format!("ignoring {key}: the value is not valid UTF-8")),
         }
     }
     Ok(())

@@ -1,55 +1,44 @@
 //! Converts queued spans to OTLP and sends them to the collector in batches.
 
-use super::config::TracingConfig;
 use super::queue::{SampledRequest, SpanBatches, TracingMetrics};
 use almadia_etcd::spans::AttributeValue;
 use almadia_pacing::LogThrottle;
 use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags};
 use opentelemetry::{InstrumentationScope, KeyValue};
-use opentelemetry_otlp::WithExportConfig;
-use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::trace::{
-    IdGenerator, RandomIdGenerator, SpanData, SpanEvents, SpanExporter, SpanLinks,
-};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTracePartialSuccess;
+use opentelemetry_sdk::trace::{IdGenerator, RandomIdGenerator, SpanData, SpanEvents, SpanLinks};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Timeout for one export, including connecting and retries. The batch is dropped when it expires.
+/// Default timeout for one export, including connecting and retries. The batch is dropped when it expires.
 pub(super) const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Backoff after a failed export, which prevents a busy loop if the collector rejects every batch.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Creates an exporter, which connects at its first export.
-pub(super) fn connect(config: &TracingConfig) -> Result<opentelemetry_otlp::SpanExporter, String> {
-    let builder = opentelemetry_otlp::SpanExporter::builder().with_tonic();
-    let builder = builder
-        .with_endpoint(&config.endpoint)
-        .with_timeout(EXPORT_TIMEOUT);
-    let mut exporter = builder.build().map_err(|error| error.to_string())?;
-    let instance = config
-        .instance_id
-        .clone()
-        .map(|id| KeyValue::new("service.instance.id", id));
-    let resource = Resource::builder_empty()
-        .with_service_name(config.service_name.clone())
-        .with_attributes(instance);
-    exporter.set_resource(&resource.build());
-    Ok(exporter)
+/// Maximum length of a collector's message in the log; the rest is cut.
+const MESSAGE_CHARS_MAX: usize = 512;
+
+/// A connection to a collector. The SDK's trait of this name cannot report rejected spans.
+pub(super) trait SpanExporter {
+    /// Returns the collector's objections, which are empty if it accepted everything.
+    async fn export(&mut self, spans: Vec<SpanData>) -> Result<ExportTracePartialSuccess, String>;
 }
 
 /// Exports batches until `stop` completes, then drains the queue unless an export fails.
 pub(super) async fn run<E: SpanExporter>(
     mut batches: SpanBatches,
     connect: impl Fn() -> Result<E, String>,
+    export_timeout: Duration,
     mut stop: oneshot::Receiver<()>,
 ) {
     let mut collector = Collector {
         connect,
+        export_timeout,
         exporter: None,
         metrics: &batches.metrics.clone(),
-        log_throttle: LogThrottle::new(1),
+        log_throttle: LogThrottle::new(2),
         logged_total: 0,
     };
     let mut batch = Vec::new();
@@ -83,9 +72,10 @@ pub(super) async fn run<E: SpanExporter>(
 /// The connection to the collector.
 struct Collector<'a, C, E> {
     connect: C,
+    export_timeout: Duration,
     exporter: Option<E>,
     metrics: &'a TracingMetrics,
-    log_throttle: LogThrottle<()>,
+    log_throttle: LogThrottle<String>,
     /// The number of dropped spans at the last warning.
     logged_total: u64,
 }
@@ -96,35 +86,60 @@ impl<C: Fn() -> Result<E, String>, E: SpanExporter> Collector<'_, C, E> {
         let spans: Vec<SpanData> = batch.into_iter().flat_map(span_data).collect();
         let span_count = spans.len() as u64;
         let sent = self.send(spans).await;
-        match sent {
-            Ok(()) => self.metrics.exported.inc_by(span_count),
-            Err(_) => self.metrics.export_failed.inc_by(span_count),
-        }
-        let dropped_total = self.metrics.export_failed.get() + self.metrics.queue_full.get();
-        if dropped_total > self.logged_total && self.log_throttle.is_due(&(), Instant::now()) {
-            tracing::warn!(
-                dropped = dropped_total - self.logged_total,
-                cause = sent.as_ref().err().map_or(
-                    "the export queue was full, or an earlier export failed",
-                    String::as_str
-                ),
-                "dropped tracing spans; check the collector at --distributed-tracing-address"
-            );
-            self.logged_total = dropped_total;
+        match &sent {
+            Ok(response) => {
+                let rejected_count = u64::try_from(response.rejected_spans)
+                    .unwrap_or(0)
+                    .min(span_count);
+                self.metrics.rejected.inc_by(rejected_count);
+                self.metrics.exported.inc_by(span_count - rejected_count);
+                let message = shorten(&response.error_message);
+                if rejected_count > 0 {
+                    self.log_drops(&format!("the collector rejected them: {message}"));
+                } else if !message.is_empty() && self.log_throttle.is_due("warning", Instant::now()) {
+                    tracing::warn!(
+                        warning = message,
+                        "the collector accepted tracing spans with a warning"
+                    );
+                }
+                self.log_drops("the export queue was full, or an earlier export failed");
+            }
+            Err(error) => {
+                self.metrics.export_failed.inc_by(span_count);
+                self.log_drops(&shorten(error));
+            }
         }
         sent.is_ok()
     }
 
-    /// Sends the spans. Drops the connection on failure, because TCP takes minutes to detect a dead host.
-    async fn send(&mut self, spans: Vec<SpanData>) -> Result<(), String> {
-        let exporter = self.exporter.take().map_or_else(&self.connect, Ok)?;
-        timeout(EXPORT_TIMEOUT, exporter.export(spans))
-            .await
-            .map_err(|_| format!("the collector did not respond within {EXPORT_TIMEOUT:?}"))?
-            .map_err(|error| error.to_string())?;
-        self.exporter = Some(exporter);
-        Ok(())
+    /// Logs the spans that were dropped since the last warning, if any.
+    fn log_drops(&mut self, cause: &str) {
+        let metrics = self.metrics;
+        let dropped_total = metrics.export_failed.get() + metrics.queue_full.get() + metrics.rejected.get();
+        if dropped_total > self.logged_total && self.log_throttle.is_due("dropped", Instant::now()) {
+            tracing::warn!(
+                dropped = dropped_total - self.logged_total,
+                cause,
+                "dropped tracing spans; check the collector at --distributed-tracing-address"
+            );
+            self.logged_total = dropped_total;
+        }
     }
+
+    /// Sends the spans. Drops the connection on failure, because TCP takes minutes to detect a dead host.
+    async fn send(&mut self, spans: Vec<SpanData>) -> Result<ExportTracePartialSuccess, String> {
+        let mut exporter = self.exporter.take().map_or_else(&self.connect, Ok)?;
+        let limit = self.export_timeout;
+        let response = timeout(limit, exporter.export(spans))
+            .await
+            .map_err(|_| format!("the collector did not respond within {limit:?}"))??;
+        self.exporter = Some(exporter);
+        Ok(response)
+    }
+}
+
+fn shorten(message: &str) -> String {
+    message.chars().take(MESSAGE_CHARS_MAX).collect()
 }
 
 /// Gives the spans of a request their IDs, and links each to its parent.

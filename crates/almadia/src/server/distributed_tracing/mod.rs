@@ -4,13 +4,18 @@
 //! and sends them, so requests never wait for the collector.
 
 mod config;
+mod environment;
 mod export;
+mod otlp;
+#[cfg(test)]
+mod otlp_tests;
 mod queue;
 mod sampler;
 #[cfg(test)]
 mod tests;
 
 pub(super) use config::TracingConfig;
+pub(super) use environment::variables;
 pub(super) use queue::TracingMetrics;
 
 use almadia_etcd::spans::Tracer;
@@ -59,12 +64,14 @@ impl DistributedTracing {
             .build()?;
         tracing::info!(
             collector = %config.endpoint,
+            tls = config.otel.tls.is_some(),
             service_name = %config.service_name,
             samples_per_million = config.samples_per_million,
             "distributed tracing enabled"
         );
         let export = move || {
-            runtime.block_on(export::run(batches, || export::connect(&config), stopped));
+            let connect = || otlp::OtlpExporter::new(&config);
+            runtime.block_on(export::run(batches, connect, config.otel.timeout, stopped));
             drop(running);
         };
         std::thread::Builder::new()

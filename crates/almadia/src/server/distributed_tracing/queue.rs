@@ -33,14 +33,15 @@ pub(in crate::server) struct TracingMetrics {
     pub(super) exported: Counter,
     pub(super) queue_full: Counter,
     pub(super) export_failed: Counter,
+    pub(super) rejected: Counter,
 }
 
 impl Source for TracingMetrics {
     #[rustfmt::skip] // One metric a line.
     fn write(&self, writer: &mut MetricsWriter) {
         writer.counter("almadia_tracing_spans_exported_total", "The total number of spans that were sent to the OpenTelemetry collector and acknowledged.", self.exported.get());
-        for (reason, dropped) in [("export_failed", &self.export_failed), ("queue_full", &self.queue_full)] {
-            writer.counter_of("almadia_tracing_spans_dropped_total", "The total number of spans dropped because their export failed or the export queue was full.", &[("reason", reason)], dropped.get());
+        for (reason, dropped) in [("export_failed", &self.export_failed), ("queue_full", &self.queue_full), ("rejected", &self.rejected)] {
+            writer.counter_of("almadia_tracing_spans_dropped_total", "The total number of spans dropped because their export failed, the export queue was full or the collector rejected them.", &[("reason", reason)], dropped.get());
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Tests the settings, the sampling, and the export to collectors that work, fail or hang.
 
 use super::config::MILLION;
-use super::export::{self, EXPORT_TIMEOUT};
+use super::environment::OtelSettings;
+use super::export::{self, EXPORT_TIMEOUT, SpanExporter};
 use super::queue::{self, BATCH_DELAY, BATCH_REQUESTS_MAX, QUEUED_REQUESTS_MAX};
 use super::sampler::ParentBasedTracer;
 use super::{DistributedTracing, TracingConfig, TracingMetrics};
@@ -10,8 +11,8 @@ use crate::server::tests::gather;
 use almadia_etcd::spans::{AttributeValue, Span, Tracer};
 use opentelemetry::KeyValue;
 use opentelemetry::trace::{SpanId, SpanKind, Status};
-use opentelemetry_sdk::error::OTelSdkResult;
-use opentelemetry_sdk::trace::{SpanData, SpanExporter};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTracePartialSuccess;
+use opentelemetry_sdk::trace::SpanData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
@@ -21,11 +22,15 @@ use tonic::codegen::http::HeaderMap;
 
 const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER_ID: &str = "00f067aa0ba902b7";
-const ENABLE: &str = "--enable-distributed-tracing";
+pub(super) const ENABLE: &str = "--enable-distributed-tracing";
 
 /// Loads the settings, and returns the tracing configuration and the startup warnings.
 #[track_caller]
-fn load(line: &str, environment: &[(&str, &str)], file: &str) -> (Option<TracingConfig>, Vec<String>) {
+pub(super) fn load(
+    line: &str,
+    environment: &[(&str, &str)],
+    file: &str,
+) -> (Option<TracingConfig>, Vec<String>) {
     let values = gather(line, environment, file.as_bytes()).expect(line);
     let (settings, startup) = Settings::check(&values).expect(line);
     (startup.tracing, settings.warnings)
@@ -37,6 +42,7 @@ fn config(endpoint: &str, service_name: &str, instance_id: Option<&str>, rate: u
         service_name: service_name.to_owned(),
         instance_id: instance_id.map(str::to_owned),
         samples_per_million: rate,
+        otel: OtelSettings::read([].into(), false, &mut Vec::new()).unwrap(),
     }
 }
 
@@ -76,6 +82,7 @@ fn common_address_formats_are_accepted() {
     for (address, endpoint) in [
         (" Otel.Example:4317 ", "http://otel.example:4317"),
         ("HTTP://otel:4317/", "http://otel:4317"),
+        ("HTTPS://otel:4317", "https://otel:4317"),
         ("dns:///otel:4317", "http://otel:4317"),
         ("http:4317", "http://http:4317"),
         ("[::1]:4317", "http://[::1]:4317"),
@@ -112,7 +119,6 @@ fn invalid_setting_disables_tracing_with_warning() {
             "ann:secret@otel:4317",
             "HOST:PORT",
         ),
-        ("--distributed-tracing-address", "https://otel:4317", "TLS"),
     ] {
         let (config, warnings) = load(&format!("{ENABLE} {flag}={value}"), &[], "");
         assert_eq!((config, warnings.len()), (None, 1), "{value}: {warnings:?}");
@@ -218,12 +224,12 @@ fn spans_continue_trace_of_caller() {
 struct TestExporter(Option<mpsc::UnboundedSender<usize>>);
 
 impl SpanExporter for TestExporter {
-    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+    async fn export(&mut self, batch: Vec<SpanData>) -> Result<ExportTracePartialSuccess, String> {
         let Some(tx) = &self.0 else {
             return std::future::pending().await;
         };
         tx.send(batch.len()).unwrap();
-        Ok(())
+        Ok(ExportTracePartialSuccess::default())
     }
 }
 
@@ -245,7 +251,7 @@ impl Pipeline {
             let responds = connections.fetch_add(1, Ordering::Relaxed) >= hung_count;
             Ok(TestExporter(responds.then(|| tx.clone())))
         };
-        tokio::spawn(export::run(batches, connect, stopped));
+        tokio::spawn(export::run(batches, connect, EXPORT_TIMEOUT, stopped));
         Self {
             tracer: ParentBasedTracer::new(MILLION, queue),
             metrics,
@@ -304,4 +310,28 @@ fn hung_collector_does_not_block_shutdown() {
     let metrics = Arc::clone(&tracing.metrics);
     tracing.shut_down();
     assert_eq!((metrics.exported.get(), metrics.export_failed.get()), (0, 0));
+}
+
+impl SpanExporter for ExportTracePartialSuccess {
+    async fn export(&mut self, _: Vec<SpanData>) -> Result<Self, String> {
+        Ok(self.clone())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejected_spans_do_not_count_as_exported() {
+    for (rejected_spans, expected) in [(0, (2, 0)), (1, (1, 1)), (9, (0, 2)), (-1, (2, 0))] {
+        let metrics = Arc::<TracingMetrics>::default();
+        let (queue, batches) = queue::bounded(Arc::clone(&metrics));
+        submit(&ParentBasedTracer::new(MILLION, queue), &HeaderMap::new());
+        let connect = || {
+            Ok(ExportTracePartialSuccess {
+                rejected_spans,
+                error_message: "over quota".to_owned(),
+            })
+        };
+        let (_, stopped) = oneshot::channel();
+        export::run(batches, connect, EXPORT_TIMEOUT, stopped).await;
+        assert_eq!((metrics.exported.get(), metrics.rejected.get()), expected);
+    }
 }

@@ -661,7 +661,7 @@ const DISTRIBUTED_TRACING: &[Setting] = &[
     Etcd.flag(
         "distributed-tracing-address",
         "ADDRESS",
-        "Address of the collector that receives the spans over OTLP/gRPC without TLS: HOST:PORT or \
+        "Address of the collector that receives the spans over OTLP/gRPC: HOST:PORT, https://HOST:PORT or \
          unix://PATH",
     )
     .defaults_to("localhost:4317"),
