@@ -5,7 +5,7 @@
 //! with a write and its sync as separate events.
 
 use super::calls::InFlightCalls;
-use super::incarnation::{Flags, ProcessEnvironment, SharedProcessState, live_in, look};
+use super::incarnation::{Flags, LogEnd, ProcessEnvironment, SharedProcessState, live_in, look};
 use super::load::ProcessLoad;
 use super::net::{GrantedVote, Net};
 use super::wall_clock::WallClock;
@@ -16,9 +16,9 @@ use almadia_command::{ClusterVersion, MemberId};
 use almadia_disk::{MemDisk, PowerLossMode};
 use almadia_member::Member;
 use almadia_member::node::{PeerIdentity, StopReason};
-use almadia_wal::{LogId, Vote, Wal, Writer};
+use almadia_wal::{Wal, Writer};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
@@ -70,6 +70,7 @@ impl Default for DiskLatency {
 struct Incarnation {
     runtime: Runtime,
     signs: SharedProcessState,
+    recovered: Arc<OnceLock<LogEnd>>,
     /// The runtime's clock at startup.
     base: Instant,
     /// Simulated time and local time at the last change of clock rate.
@@ -189,15 +190,14 @@ pub struct Host {
 #[derive(Clone, Copy, Debug, Default)]
 struct DurableState {
     /// The last entry and the vote in the log, if everything was synced when the last process ended.
-    kept: Option<(Option<LogId>, Option<Vote>)>,
+    kept: Option<LogEnd>,
     /// The latest vote that the member has sent to a peer.
     given: Option<GrantedVote>,
 }
 
 impl DurableState {
     /// Checks a newly opened log against the expected state.
-    fn check(&self, wal: &Wal) -> Result<(), String> {
-        let (last, vote) = (wal.last(), wal.vote());
+    fn check(&self, (last, vote): LogEnd) -> Result<(), String> {
         if let Some(kept) = self.kept.filter(|kept| *kept != (last, vote)) {
             return Err(format!(
                 "everything was synced up to {kept:?}, and now its log ends with {:?}",
@@ -420,7 +420,9 @@ impl Host {
         let base = runtime.block_on(async { Instant::now() });
         let stop = watch::Sender::new(false);
         let holds_version = now_ms < version_hold::released_at_ms(self.seed);
+        let recovered = Arc::default();
         let surroundings = ProcessEnvironment {
+            recovered: Arc::clone(&recovered),
             wal_disk: self.wal_disk.clone(),
             budget_bytes: self.budget_bytes,
             features: self.features,
@@ -441,6 +443,7 @@ impl Host {
         self.life = Some(Incarnation {
             runtime,
             signs,
+            recovered,
             base,
             since_ms: (now_ms, 0),
             clock_ms: 0,
@@ -629,9 +632,9 @@ impl Host {
         if life.writer.is_none() {
             life.writer = signs.writer.take();
             if life.writer.is_some()
-                && let Some(wal) = &signs.wal
+                && let Some(recovered) = life.recovered.get()
             {
-                forgot = self.owed.check(wal).err();
+                forgot = self.owed.check(*recovered).err();
                 self.owed.kept = None;
             }
         }

@@ -18,9 +18,9 @@ use almadia_member::node::{
 use almadia_member::{Limits, Member, Settings, WallClock};
 use almadia_store::disk::DiskStore;
 use almadia_store::{PagingBudget, Store};
-use almadia_wal::{Options, Wal, Writer};
+use almadia_wal::{LogId, Options, Vote, Wal, Writer};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
@@ -69,7 +69,12 @@ pub(super) struct ProcessEnvironment {
     pub(super) wall_clock: Option<WallClock>,
     /// `--max-cluster-version`.
     pub(super) version_max: Option<ClusterVersion>,
+    /// Receives the end of the log when it is opened, before the member can campaign.
+    pub(super) recovered: Arc<OnceLock<LogEnd>>,
 }
+
+/// The last entry and the vote of a log.
+pub(super) type LogEnd = (Option<LogId>, Option<Vote>);
 
 /// Process state that is shared between its tasks and the simulation.
 #[derive(Default)]
@@ -196,6 +201,7 @@ async fn start(
         has_short_log: surroundings.features.has_stress,
         budget_bytes: surroundings.budget_bytes,
         recent_bytes: flags.recent_bytes,
+        recovered: surroundings.recovered,
         signs: Arc::clone(signs),
         random,
     };
@@ -229,6 +235,7 @@ struct SimStorageDriver {
     has_short_log: bool,
     budget_bytes: Option<u64>,
     recent_bytes: Option<u64>,
+    recovered: Arc<OnceLock<LogEnd>>,
     signs: SharedProcessState,
     random: Random,
 }
@@ -271,6 +278,7 @@ impl StorageDriver for SimStorageDriver {
     }
 
     fn drive_log(&mut self, wal: &Wal, writer: Writer) -> io::Result<()> {
+        self.recovered.get_or_init(|| (wal.last(), wal.vote()));
         let mut signs = look(&self.signs);
         (signs.wal, signs.writer) = (Some(wal.clone()), Some(writer));
         Ok(())
