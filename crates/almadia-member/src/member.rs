@@ -387,6 +387,13 @@ impl Member {
         .await
     }
 
+    /// Returns whether this member is the leader and has begun to transfer its leadership. It then accepts no writes.
+    pub fn is_transferring_leadership(&self) -> bool {
+        let state = *self.standing().borrow();
+        state.leading
+            && self.consensus().leader_loss_cause(state.term) == almadia_consensus::LeaderLossCause::Transfer
+    }
+
     /// Subscribes to the leadership state.
     pub fn standing(&self) -> watch::Receiver<almadia_consensus::LeaderState> {
         self.inner.consensus.standing()

@@ -24,6 +24,7 @@ pub mod shrink;
 pub mod speed;
 pub mod theme;
 pub mod trace;
+pub mod waivers;
 pub mod watchdog;
 pub mod world;
 

@@ -2,7 +2,7 @@
 
 use almadia_sim::jobs::WorkShare;
 use almadia_sim::report::{MinimumCoverage, RunTotals, print_batch_failure, print_failure, print_timeline};
-use almadia_sim::run::{Plan, Report, is_same_again, run};
+use almadia_sim::run::{Plan, Report, is_same_again, run, run_with_waivers};
 use almadia_sim::scenario::{ALL, Scenario};
 use almadia_sim::speed::core_us;
 use std::process::ExitCode;
@@ -25,6 +25,8 @@ const USAGE: &str = "usage: cargo sim [options]
                     fail when the simulated time, or the number of checked calls, is below N in total
   --at-least-at-once N
                     fail unless N faults were active at the same time in some run
+  --at-least-demanded N
+                    fail unless writes were demanded for N percent of the simulated time
   --every-fault     fail when a kind of fault has not happened in any seed
   --jobs N          use N processes (also with mutants)
   --bug NAME        with a planted bug (also with --script)
@@ -147,7 +149,10 @@ fn seeds(arguments: &Arguments) -> Result<bool, String> {
         at_once: arguments.number("--at-least-at-once")?.unwrap_or(0) as usize,
         every_fault: arguments.has("--every-fault"),
     };
-    let missing = floors.missing(&sum);
+    let demanded_min = arguments.number("--at-least-demanded")?.unwrap_or(0);
+    let missing = floors
+        .missing(&sum)
+        .or_else(|| sum.waivers.shortfall(demanded_min));
     if let Some(missing) = &missing {
         println!("INSUFFICIENT COVERAGE: {missing}");
     }
@@ -174,7 +179,8 @@ fn run_seeds(arguments: &Arguments, share: WorkShare) -> Result<(RunTotals, bool
     for seed in (first..first + count).filter(|seed| share.has(seed - first)) {
         let plan = Plan::draw(seed, seconds * 1000);
         let before_us = core_us();
-        let report = run(&plan);
+        let (report, waivers) = run_with_waivers(&plan);
+        sum.waivers.merge(&waivers);
         if let Some((before_us, after_us)) = before_us.zip(core_us()) {
             sum.pace.add(plan.size, report.simulated_ms, after_us - before_us);
         }

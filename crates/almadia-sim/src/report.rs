@@ -6,6 +6,7 @@ use crate::history::{Call, Outcome};
 use crate::run::{Plan, Report};
 use crate::shrink::shrink_within;
 use crate::speed::SimulationSpeed;
+use crate::waivers::WaiverTimes;
 use almadia_command::planted::Mutant;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -41,6 +42,9 @@ pub struct RunTotals {
     faults: BTreeMap<String, u64>,
     /// Simulation speed.
     pub pace: SimulationSpeed,
+    /// The time for which the checks demanded less.
+    #[serde(default)]
+    pub waivers: WaiverTimes,
     /// Number of seeds that ran twice to check determinism.
     pub twice: u64,
     /// Number of injected bugs.
@@ -90,6 +94,7 @@ impl RunTotals {
         self.twice += other.twice;
         self.planted += other.planted;
         self.caught += other.caught;
+        self.waivers.merge(&other.waivers);
         self.pace.merge(other.pace);
         self.at_once = self.at_once.max(other.at_once);
         self.leader_after_ms = self.leader_after_ms.max(other.leader_after_ms);
@@ -157,6 +162,7 @@ impl fmt::Display for RunTotals {
             self.leader_after_ms
         )?;
         writeln!(f, "{}", self.pace)?;
+        write!(f, "{}", self.waivers)?;
         writeln!(f, "up to {} concurrent faults:", self.at_once)?;
         for (kind, count) in &self.faults {
             writeln!(f, "  {count:>8}  {kind}")?;

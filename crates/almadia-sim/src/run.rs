@@ -13,6 +13,7 @@ use crate::history::{Call, History, Outcome, PutRequest, Request, range_of};
 use crate::rng::{SeededRng, mix};
 use crate::theme::RunProfile;
 use crate::trace::Trace;
+use crate::waivers::WaiverTimes;
 use crate::watchdog;
 use crate::world::host::Event;
 use crate::world::set::{PODS_MAX, SPARE};
@@ -204,6 +205,11 @@ struct SimulationRun {
 
 /// Runs a plan.
 pub fn run(plan: &Plan) -> Report {
+    run_with_waivers(plan).0
+}
+
+/// Like [`run`], and also returns the time for which the checks demanded less.
+pub fn run_with_waivers(plan: &Plan) -> (Report, WaiverTimes) {
     run_into(plan, Trace::default())
 }
 
@@ -227,14 +233,14 @@ pub fn is_same_again(plan: &Plan, report: &Report) -> Result<(), String> {
     ))
 }
 
-fn run_into(plan: &Plan, trace: Trace) -> Report {
+fn run_into(plan: &Plan, trace: Trace) -> (Report, WaiverTimes) {
     watchdog::watch(plan, || match amplification::SEEDS.contains(&plan.seed) {
-        true => amplification::simulate(plan, trace),
+        true => (amplification::simulate(plan, trace), WaiverTimes::default()),
         false => simulate(plan, trace),
     })
 }
 
-fn simulate(plan: &Plan, trace: Trace) -> Report {
+fn simulate(plan: &Plan, trace: Trace) -> (Report, WaiverTimes) {
     let mut rng = SeededRng::new(plan.seed, "manner");
     let beginning = WorldConfig {
         seed: plan.seed,
@@ -263,7 +269,8 @@ fn simulate(plan: &Plan, trace: Trace) -> Report {
     };
     run.until(plan.until_ms);
     run.become_well();
-    run.report()
+    let waivers = std::mem::take(&mut run.observer.waivers);
+    (run.report(), waivers)
 }
 
 impl SimulationRun {

@@ -92,7 +92,7 @@ pub struct World {
     pub trace: Trace,
     /// Machines with members that have sent a vote to a peer in the last step.
     pub voted: Vec<usize>,
-    /// Time until which a leadership transfer may be in progress or retried.
+    /// Time until which the operator's leadership transfer may be retried.
     pub hands_over_until_ms: u64,
     /// The simulated StatefulSet, if the cluster is self-managed.
     pub set: Option<StatefulSet>,

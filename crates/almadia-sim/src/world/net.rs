@@ -87,8 +87,6 @@ struct NetworkState {
     dialed: BTreeSet<(HostIndex, HostIndex)>,
     pumps: Vec<ForwardingTask>,
     frames: u64,
-    /// Number of connection resets.
-    resets: u64,
     given: Vec<GrantedVote>,
     /// Number of disk replacements per machine.
     disks: BTreeMap<HostIndex, u64>,
@@ -162,7 +160,6 @@ impl Net {
             dialed: BTreeSet::new(),
             pumps: Vec::new(),
             frames: 0,
-            resets: 0,
             given: Vec::new(),
             disks: BTreeMap::new(),
         };
@@ -286,7 +283,6 @@ impl Net {
     pub fn break_connections(&self, hit: impl Fn(HostIndex, HostIndex) -> bool) {
         let is_hit = |one, other| hit(one, other) || hit(other, one);
         let mut state = self.lock();
-        state.resets += 1;
         state.dialed.retain(|(one, other)| !is_hit(*one, *other));
         state.pumps.retain(|pump| {
             if is_hit(pump.from, pump.to) {
@@ -295,11 +291,6 @@ impl Net {
             }
             !pump.handle.is_finished()
         });
-    }
-
-    /// Returns the number of connection resets so far.
-    pub(crate) fn resets(&self) -> u64 {
-        self.lock().resets
     }
 
     /// Returns the number of frames delivered so far.

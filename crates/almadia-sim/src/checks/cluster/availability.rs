@@ -5,6 +5,7 @@
 //! be normal, and the names of StatefulSet pods must resolve correctly.
 
 use crate::history::{Call, Outcome, Refusal, Request};
+use crate::waivers::{Waiver, WaiverTimes};
 use crate::world::World;
 use crate::world::host::Host;
 use almadia_command::MemberId;
@@ -37,10 +38,8 @@ pub struct AvailabilityChecker {
     /// Leader, incarnation and start time of each serving machine.
     serving: BTreeMap<usize, (MemberId, u64, u64)>,
     duties: Vec<RequiredInterval>,
-    /// Number of connection resets as of the last step.
-    resets: u64,
-    /// Times at which connections were reset while a prefix had a rate limit.
-    limited_resets_ms: Vec<u64>,
+    /// The samples, by machine and time, in which a member was leaving the cluster and could reject its own clients.
+    leaving: BTreeSet<(usize, u64)>,
     /// Longest time for which a healthy majority had no leader.
     pub leaderless_ms_max: u64,
 }
@@ -67,39 +66,42 @@ impl AvailabilityChecker {
         world: &World,
         voters: &Voters,
         own: impl Fn(usize) -> Option<&'a Voters>,
+        waivers: &mut WaiverTimes,
     ) -> Result<(), String> {
         let now_ms = world.now_ms();
         if !now_ms.is_multiple_of(LOOK_MS) {
             return Ok(());
         }
-        let is_sound = |host: &Host| world.net.is_fair() && host.is_sound(now_ms);
-        let majority = connected_majority(world, voters, own, is_sound);
-        let Some(majority) = majority else {
-            self.leaderless_since_ms = None;
-            self.serve_no_more(|_| false, now_ms);
-            return Ok(());
+        let majority = match sound_majority(world, voters, own) {
+            Ok(majority) => majority,
+            Err(waiver) => {
+                waivers.observe(Some(waiver), LOOK_MS);
+                self.leaderless_since_ms = None;
+                self.serve_no_more(|_| false, now_ms);
+                return Ok(());
+            }
         };
         let leader = legitimate_leader(world, voters);
-        let is_leaving = |voter: &Voter| {
-            let member = world.hosts[voter.machine].member();
-            member.is_some_and(|member| member.is_surplus())
+        // A leader accepts no writes once it has begun a transfer, so the deadline for an election applies.
+        let mut members = world.hosts.iter().filter_map(Host::member);
+        let is_transferring =
+            members.any(|member| Some(member.id()) == leader && member.is_transferring_leadership());
+        let leader = leader.filter(|_| !is_transferring);
+        self.note_serving(&majority, leader, now_ms);
+        self.wait_for_quorum(&majority, voters, now_ms);
+        self.note_leaving(world, waivers);
+        let settled_ms = self
+            .serving
+            .values()
+            .map(|(_, _, since_ms)| since_ms + SETTLED_MS)
+            .min();
+        let waiver = match (leader, settled_ms) {
+            (None, _) if is_transferring => Some(Waiver::Transfer),
+            (None, _) => Some(Waiver::Election),
+            (Some(_), None) => Some(Waiver::UnsoundLeader),
+            (Some(_), Some(settled_ms)) => (now_ms < settled_ms).then_some(Waiver::CatchUp),
         };
-        let priority = |machine| world.features.leader_priority(machine);
-        let is_outranked = |voter: &Voter| {
-            Some(voter.id) == leader
-                && (0..world.hosts.len()).any(|other| priority(other) > priority(voter.machine))
-        };
-        if now_ms < world.hands_over_until_ms
-            || majority.iter().any(is_leaving)
-            || majority.iter().any(is_outranked)
-        {
-            // A leader accepts no writes during a leadership transfer, and does not know whether the target is running.
-            // A surplus pod may start a transfer at any time, and so may a leader without the highest priority.
-            self.serve_no_more(|_| false, now_ms);
-        } else {
-            self.note_serving(&majority, leader, now_ms);
-            self.wait_for_quorum(&majority, voters, now_ms);
-        }
+        waivers.observe(waiver, LOOK_MS);
         if leader.is_some() {
             self.leaderless_since_ms = None;
             return Ok(());
@@ -116,18 +118,29 @@ impl AvailabilityChecker {
         ))
     }
 
-    /// Records connection resets. A write in flight at a reset is resent, and times out if the leader rate-limits it,
-    /// because the follower cannot know that the first copy was rejected too.
-    pub(super) fn note_resets(&mut self, resets: u64, has_rate_limit: impl FnOnce() -> bool, now_ms: u64) {
-        if std::mem::replace(&mut self.resets, resets) != resets && has_rate_limit() {
-            self.limited_resets_ms.push(now_ms);
+    fn note_leaving(&mut self, world: &World, waivers: &mut WaiverTimes) {
+        let is_surplus = |machine: &&usize| {
+            world.hosts[**machine]
+                .member()
+                .is_some_and(|member| member.is_surplus())
+        };
+        let mut leaving = self.serving.keys().filter(is_surplus).peekable();
+        if leaving.peek().is_some() {
+            waivers.waive(Waiver::LeavingMember, LOOK_MS);
         }
+        self.leaving
+            .extend(leaving.map(|machine| (*machine, world.now_ms())));
     }
 
-    fn may_be_rejected_unnoticed(&self, call: &Call) -> bool {
-        let in_flight_us = call.invoked_us..call.returned_us;
-        let mut resets_ms = self.limited_resets_ms.iter();
-        matches!(call.outcome, Outcome::Unknown) && resets_ms.any(|ms| in_flight_us.contains(&(ms * 1000)))
+    fn was_sent_to_leaving_member(&self, call: &Call) -> bool {
+        call.member.is_some_and(|machine| {
+            let from = (machine as usize, (call.invoked_us / 1000).saturating_sub(LOOK_MS));
+            let until = (
+                machine as usize,
+                (call.returned_us / 1000).saturating_add(LOOK_MS),
+            );
+            self.leaving.range(from..=until).next().is_some()
+        })
     }
 
     fn note_serving(&mut self, majority: &[Voter], leader: Option<MemberId>, now_ms: u64) {
@@ -207,7 +220,7 @@ impl AvailabilityChecker {
         }
         for call in calls
             .iter()
-            .filter(|call| has_failed(call) && !self.may_be_rejected_unnoticed(call))
+            .filter(|call| has_failed(call) && !self.was_sent_to_leaving_member(call))
         {
             let duties = call
                 .member
@@ -239,6 +252,28 @@ fn has_failed(call: &Call) -> bool {
             Outcome::Refused(Refusal::Other(text)) => !text.contains("exceeded for prefix"),
             _ => false,
         }
+}
+
+/// Returns the majority that must serve writes, or the reason why there is none.
+fn sound_majority<'a>(
+    world: &World,
+    voters: &Voters,
+    own: impl Fn(usize) -> Option<&'a Voters>,
+) -> Result<Vec<Voter>, Waiver> {
+    if !world.net.is_fair() {
+        return Err(Waiver::NetworkFault);
+    }
+    let is_sound = |host: &Host| host.is_sound(world.now_ms());
+    let majority = connected_majority(world, voters, |_| None, is_sound).ok_or(Waiver::NoMajority)?;
+    let ids = majority.iter().map(|voter| voter.id).collect();
+    match is_quorum(
+        &ids,
+        voters,
+        majority.iter().filter_map(|voter| own(voter.machine)),
+    ) {
+        true => Ok(majority),
+        false => Err(Waiver::UncommittedMembership),
+    }
 }
 
 /// Returns the healthy, fully connected voters, if they are a majority of each voter set.
@@ -410,18 +445,15 @@ mod tests {
     }
 
     #[test]
-    fn timeout_is_allowed_only_across_reset_with_rate_limit() {
-        for (reset_ms, has_rate_limit, is_found) in
-            [(6_010, true, false), (6_010, false, true), (5_990, true, true)]
-        {
+    fn only_the_leaving_member_may_fail_writes() {
+        for (leaving, is_found) in [((1, 6_020), false), ((0, 6_020), true), ((1, 5_900), true)] {
             let mut availability = watched();
-            availability.note_resets(1, || has_rate_limit, reset_ms);
-            availability.note_resets(1, || true, 6_020);
-            let calls = [put(1, 6_000, 8_000, Outcome::Unknown)];
+            availability.leaving.insert(leaving);
+            let calls = [put(1, 6_000, 6_010, Outcome::Unknown)];
             assert_eq!(
                 availability.finish(&calls, 20_000).is_err(),
                 is_found,
-                "{reset_ms}"
+                "{leaving:?}"
             );
         }
     }

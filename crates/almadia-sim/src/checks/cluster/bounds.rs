@@ -1,6 +1,7 @@
 //! Checks that a healthy member's resource usage stays bounded regardless of its peers and clients.
 
 use crate::features::SHORT_CHECKPOINT_BYTES;
+use crate::waivers::{Waiver, WaiverTimes};
 use crate::world::World;
 use crate::world::host::Host;
 use almadia_disk::Disk;
@@ -50,7 +51,7 @@ struct LogSample {
 }
 
 impl ResourceBoundsChecker {
-    pub(super) fn look(&mut self, world: &World) -> Result<(), String> {
+    pub(super) fn look(&mut self, world: &World, waivers: &mut WaiverTimes) -> Result<(), String> {
         let now_ms = world.now_ms();
 
         for host in &world.hosts {
@@ -77,6 +78,9 @@ impl ResourceBoundsChecker {
             observed
                 .check(world, host, &member, view_age)
                 .map_err(|text| format!("m{}: {text}", host.index))?;
+            if observed.few_snapshots_ms < observed.sound_ms {
+                waivers.waive(Waiver::QueuedBackups, LOOK_MS);
+            }
         }
         Ok(())
     }

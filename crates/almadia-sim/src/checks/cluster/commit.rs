@@ -2,6 +2,8 @@
 
 use super::Observation;
 use super::log_matching::{ObservedEntries, ObservedLog};
+use crate::waivers::{Waiver, WaiverTimes};
+use crate::world::STEP_MS;
 
 /// The terms of all committed entries, in order.
 #[derive(Default)]
@@ -27,6 +29,7 @@ impl CommittedTerms {
         observation: &Observation,
         log: &ObservedLog,
         slots: &ObservedEntries,
+        waivers: &mut WaiverTimes,
     ) -> Result<(), String> {
         let until = observation.committed;
         if until < *checked {
@@ -38,7 +41,10 @@ impl CommittedTerms {
         for index in *checked + 1..=until {
             let here = log.term_at(index);
             match (here, self.term_at(index)) {
-                (Some(here), Some(known)) if here != known && is_superseded => return Ok(()),
+                (Some(here), Some(known)) if here != known && is_superseded => {
+                    waivers.waive(Waiver::SupersededLog, STEP_MS);
+                    return Ok(());
+                }
                 (Some(here), Some(known)) if here != known => {
                     return Err(format!(
                         "entry {index} is committed with term {known} and, here, with term {here}"

@@ -49,6 +49,10 @@ impl LogTimeChecker {
         }
     }
 
+    pub(super) fn is_excused(&self) -> bool {
+        self.excused_from_ms.is_some()
+    }
+
     pub(super) fn excuse(&mut self, now_ms: u64) {
         self.excused_from_ms.get_or_insert(now_ms);
     }

@@ -25,8 +25,9 @@ pub use state::Reference;
 
 use crate::clients::recorder::RunRecording;
 use crate::trace::Trace;
-use crate::world::World;
+use crate::waivers::{Waiver, WaiverTimes};
 use crate::world::host::Host;
+use crate::world::{STEP_MS, World};
 use almadia_command::{ClusterId, ClusterVersion, MemberId};
 use almadia_consensus::LeaderState;
 use almadia_member::Member;
@@ -140,6 +141,7 @@ pub struct Observer {
     cluster: Option<ClusterId>,
     reference: Reference,
     failures: Vec<Failure>,
+    pub(crate) waivers: WaiverTimes,
     /// Number of checks performed, for the summary.
     pub asked: u64,
 }
@@ -203,27 +205,22 @@ impl Observer {
             );
         }
         self.look_at_time_and_version(world, &observations);
-        let has_rate_limit = || {
-            let view = self.reference.view();
-            let mut quotas = view.quotas().iter();
-            quotas.any(|status| status.quota.writes_per_second.is_some())
-        };
-        self.availability
-            .note_resets(world.net.resets(), has_rate_limit, now_ms);
         let (seen, slots) = (&self.seen, &self.slots);
         let own = |machine: usize| slots.voters_of(&seen.get(&machine)?.log);
-        let result = self.availability.look(world, self.memberships.voters(), own);
+        let result = self
+            .availability
+            .look(world, self.memberships.voters(), own, &mut self.waivers);
         let revision = self.reference.revision();
         let progress = self
             .progress
-            .look(world, revision, self.memberships.voters(), own);
+            .look(world, revision, self.memberships.voters(), own, &mut self.waivers);
         if let Err(text) = result {
             self.fail("available", now_ms, text);
         }
         if let Err(text) = progress {
             self.fail("progress", now_ms, text);
         }
-        if let Err(text) = self.bounds.look(world) {
+        if let Err(text) = self.bounds.look(world, &mut self.waivers) {
             self.fail("bounded", now_ms, text);
         }
         if world.features.has_stress
@@ -241,6 +238,9 @@ impl Observer {
         let now_ms = world.now_ms();
         if world.hosts.iter().any(|host| host.has_leapt(now_ms)) {
             self.log_time.excuse(now_ms);
+        }
+        if self.log_time.is_excused() {
+            self.waivers.waive(Waiver::FaultyClocks, STEP_MS);
         }
         if observations.is_empty() {
             return;
@@ -316,9 +316,13 @@ impl Observer {
             }
         }
         self.note("log matching", now_ms, host, result);
-        let result = self
-            .committed
-            .check(&mut seen.committed, observation, &seen.log, &self.slots);
+        let result = self.committed.check(
+            &mut seen.committed,
+            observation,
+            &seen.log,
+            &self.slots,
+            &mut self.waivers,
+        );
         self.note("commit", now_ms, host, result);
         let result = self.replicated.check(observation, &seen.log, &self.committed);
         self.note("replicated", now_ms, host, result);

@@ -8,6 +8,7 @@
 //! - While all voters are equally slow and nothing changes, leadership is stable and every member stays ready.
 
 use super::availability::{Voter, Voters, connected_majority, is_majority};
+use crate::waivers::{Waiver, WaiverTimes};
 use crate::world::World;
 use crate::world::host::Host;
 
@@ -98,6 +99,7 @@ impl ProgressChecker {
         revision: i64,
         voters: &Voters,
         own: impl Fn(usize) -> Option<&'a Voters>,
+        waivers: &mut WaiverTimes,
     ) -> Result<(), String> {
         let now_ms = world.now_ms();
         if self.has_ended || !now_ms.is_multiple_of(LOOK_MS) {
@@ -112,6 +114,7 @@ impl ProgressChecker {
             round_trip_ms.zip(connected_majority(world, voters, own, works))
         else {
             (self.wait, self.steady, self.hung_leader) = (None, None, None);
+            waivers.waive(Waiver::NoWorkingMajority, LOOK_MS);
             return Ok(());
         };
         let syncs = || {
@@ -132,10 +135,18 @@ impl ProgressChecker {
             self.steady = None;
         }
         self.check_hung_leader(world, &majority, delays)?;
-        if world.hosts.iter().any(|host| host.load.state().is_busy) {
+        if world
+            .hosts
+            .iter()
+            .any(|host| host.member().is_some() && host.load.state().is_busy)
+        {
             self.wait = None;
+            waivers.waive(Waiver::CostlyEntry, LOOK_MS);
         }
         let snapshot_ms = snapshot_ms(world, &majority, voters);
+        if self.wait.as_ref().is_some_and(|wait| wait.snapshot_ms > 0) {
+            waivers.waive(Waiver::SlowSnapshot, LOOK_MS);
+        }
         self.check_commits(now_ms, revision, majority, delays, snapshot_ms)
     }
 
