@@ -37,7 +37,7 @@ reuse_dependencies() {
         ln -s "$cache/$profile" "target/$profile"
     done
     find "$cache" -mindepth 1 -maxdepth 4 -regextype posix-extended \
-        -regex '.*/((lib)?(almadia|xtask|workspace.hack|base2histogram)[^/]*|incremental)' -prune -exec rm -rf {} +
+        -regex '.*/((lib)?(almadia|xtask|workspace.hack)[^/]*|incremental)' -prune -exec rm -rf {} +
 }
 
 deny() {

@@ -22,7 +22,8 @@ const CAMPAIGN_MARGIN: Duration = Duration::from_millis(10);
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(50);
 
 /// Delays votes by one lease after a restart: a leader may still rely on a response that this member sent before it stopped.
-/// Only a vote for a leadership transfer is granted at once.
+/// Only a vote for a leadership transfer is granted at once. openraft does the same only if the stored vote is marked
+/// as committed, and that mark is usually not synced.
 #[derive(Clone, Copy, Debug)]
 pub struct RestartVoteDelay {
     until: Option<Instant>,

@@ -84,14 +84,13 @@ async fn run(raft: Raft, mut rx: mpsc::Receiver<ProposalBatch>, mut rule: GroupC
 
 /// Appends a group to the log. Returns `None` if consensus has stopped.
 async fn append(raft: &Raft, group: &mut Vec<ProposalBatch>) -> Option<()> {
-    for batch in group.drain(..) {
-        for proposal in batch.proposals {
+    for batch in group.drain(..).filter(|batch| !batch.proposals.is_empty()) {
+        let writes = batch.proposals.into_iter().map(|proposal| {
             let responder = RejectionResponder::new(proposal.ticket(), batch.rejections.clone());
-            let write = raft
-                .write(Payload(proposal))
-                .with_leader(CommittedLeader::new(batch.term.0));
-            write.responder(responder).await.ok()?;
-        }
+            (Payload(proposal), Some(responder))
+        });
+        let leader = CommittedLeader::new(batch.term.0);
+        raft.write_many(writes).with_leader(leader).await.ok()?;
     }
     Some(())
 }

@@ -38,7 +38,7 @@ impl Ticker {
     }
 }
 
-/// Disables openraft's ticks while the leader is the only member, because they only drive heartbeats and elections.
+/// Disables openraft's ticks while the leader is the only member, because they only drive heartbeats.
 pub(crate) async fn pause_ticks_while_alone(raft: Raft, own: MemberId) {
     let mut metrics = raft.server_metrics();
     loop {

@@ -20,13 +20,13 @@ use almadia_command::planted::{Bug, planted};
 use almadia_store::disk::{DiskStore, MANIFEST_BYTES_MAX, SnapshotSink, SpaceShortage};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::AppendError;
 use openraft::storage::Snapshot;
 use prost::Message;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 /// Receives batches of entries and acknowledges each once it is persisted, until either side closes or this member starts to
 /// reject entries. While too much is unsynced or unapplied, batches wait in the pipe.
@@ -38,11 +38,9 @@ pub async fn serve_append(
     pipe: Pipe,
 ) {
     let Pipe { send, receive } = pipe;
-    // openraft reads the batches in a task of its own, which must not outlive this function while it waits for the disk.
-    let (served, _serving) = mpsc::channel::<()>(1);
     let batches = futures_util::stream::unfold(
-        (receive, rejects_entries, liveness, served),
-        move |(mut receive, mut rejects_entries, liveness, served)| async move {
+        (receive, rejects_entries, liveness),
+        move |(mut receive, mut rejects_entries, liveness)| async move {
             let next_batch = async {
                 let frame: Bytes = receive.recv().await?;
                 liveness.wait_to_accept_entries().await;
@@ -52,11 +50,10 @@ pub async fn serve_append(
                 biased;
                 _ = rejects_entries.wait_for(|rejects| *rejects) => return None,
                 frame = next_batch => frame?,
-                () = served.closed() => return None,
             };
             // One copy per batch: its entries live long in the log, and must not keep a larger read buffer alive.
             match decode_batch(Bytes::copy_from_slice(&frame)) {
-                Ok(batch) => Some((batch, (receive, rejects_entries, liveness, served))),
+                Ok(batch) => Some((batch, (receive, rejects_entries, liveness))),
                 Err(error) => {
                     tracing::warn!(peer = %from, %error, "failed to decode log entries from the leader; closing the connection so that the leader resends them");
                     None
@@ -74,14 +71,12 @@ pub async fn serve_append(
         };
         let response = match response {
             None => return,
-            Some(Ok(Err(openraft::raft::StreamAppendError::Conflict(at))))
-                if planted(Bug::ConflictAsSuccess) =>
-            {
+            Some(Ok(Err(AppendError::Conflict { log_id: at, .. }))) if planted(Bug::ConflictAsSuccess) => {
                 Ok(Ok(Some(at)))
             }
             Some(response) => response,
         };
-        match response {
+        match response.map(|response| response.map_err(Into::into)) {
             Ok(response) if send.send(encode_response(&response)).await.is_ok() => {}
             Ok(_) => return,
             Err(error) => {
@@ -294,15 +289,6 @@ pub(crate) fn to_snapshot(sink: SnapshotSink) -> Result<RaftSnapshot, String> {
 }
 
 pub(crate) async fn install(raft: &Raft, vote: RaftVote, snapshot: RaftSnapshot) -> Result<RaftVote, String> {
-    // openraft 0.10.0-alpha.37 may apply entries that a snapshot replaces while the installation waits in its command queue. It
-    // responds to an empty append only when that queue is empty.
-    let barrier = AppendEntriesRequest {
-        vote,
-        prev_log_id: None,
-        entries: Vec::new(),
-        leader_commit: None,
-    };
-    raft.append_entries(barrier).await.map_err(to_text)?;
     let response = raft
         .install_full_snapshot(vote, snapshot)
         .await

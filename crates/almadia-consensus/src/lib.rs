@@ -71,6 +71,7 @@ mod inbound;
 mod leader_lease;
 mod leader_state;
 mod liveness;
+mod log_reader;
 mod log_storage;
 mod membership;
 mod membership_journal;

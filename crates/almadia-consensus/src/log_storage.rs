@@ -3,8 +3,9 @@
 //! Entries are readable in memory when `append` returns. The log's thread reports to openraft when they are synced. Votes,
 //! truncations and purges go through the same queue in the same order.
 
-use crate::entry::{from_wal_entry, to_entry};
+use crate::entry::to_entry;
 use crate::liveness::Liveness;
+use crate::log_reader::LogReader;
 use crate::metrics::RaftMetrics;
 use crate::raft::{RaftEntry, RaftLogId, RaftVote, TypeConfig, from_position, from_vote};
 use crate::raft::{to_index, to_position, to_vote};
@@ -13,20 +14,16 @@ use crate::state_machine::NewestCheckpoint;
 use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
 use almadia_wal::{Entry, LogId, Vote, Wal, WalError};
-use futures_util::{Stream, TryStreamExt, stream};
+use futures_util::{Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::runtime::Handle;
+use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-
-/// Maximum size of a batch sent to a follower. A larger entry is sent alone.
-const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 /// openraft's log storage, backed by the WAL.
 #[derive(Clone, Debug)]
@@ -36,7 +33,9 @@ pub struct LogStorage {
     saved_term: SavedTerm,
     metrics: Arc<RaftMetrics>,
     liveness: Arc<Liveness>,
-    file_reader: Option<Handle>,
+    reader: LogReader,
+    /// The membership entries appended since the start and not yet applied. openraft needs them for its responses.
+    unapplied_memberships: Arc<Mutex<Vec<RaftEntry>>>,
     /// Set while openraft loads its state after the [replay](crate::replay). It then gets no commit index, so that it
     /// applies nothing, and no commands, because it only searches the log for terms and memberships.
     pub(crate) is_loading: Arc<AtomicBool>,
@@ -45,12 +44,13 @@ pub struct LogStorage {
 impl LogStorage {
     /// Wraps a WAL for use by openraft.
     pub fn new(
-        wal: Wal,
+        reader: LogReader,
         checkpoint: NewestCheckpoint,
         saved_term: SavedTerm,
         metrics: Arc<RaftMetrics>,
         liveness: Arc<Liveness>,
     ) -> Self {
+        let wal = reader.wal.clone();
         if let Some(vote) = wal.vote() {
             saved_term.raise(vote.term);
         }
@@ -60,15 +60,10 @@ impl LogStorage {
             saved_term,
             metrics,
             liveness,
-            file_reader: None,
+            reader,
+            unapplied_memberships: Arc::default(),
             is_loading: Arc::default(),
         }
-    }
-
-    /// Reads old entries on the blocking pool of `runtime`, so that a slow disk delays no heartbeats or replication.
-    pub fn with_file_reader(mut self, runtime: Option<Handle>) -> Self {
-        self.file_reader = runtime;
-        self
     }
 
     /// Returns whether the WAL already has this vote, ignoring its committed flag. Raft needs only the term and
@@ -92,22 +87,11 @@ impl LogStorage {
         (from, to)
     }
 
-    /// Reads one batch from the start of a range.
-    async fn read_batch(&self, from: LogIndex, to: LogIndex) -> io::Result<Result<Vec<Entry>, WalError>> {
-        let wal = self.wal.clone();
-        let read = move || wal.read(from, to, BATCH_BYTES_MAX);
-        match self.file_reader.as_ref().filter(|_| !self.wal.is_in_memory(from)) {
-            Some(runtime) => runtime.spawn_blocking(read).await.map_err(io::Error::other),
-            None => Ok(read()),
-        }
+    fn memberships(&self) -> MutexGuard<'_, Vec<RaftEntry>> {
+        self.unapplied_memberships
+            .lock()
+            .expect("no panic while the memberships are locked")
     }
-}
-
-fn from_entries(entries: Result<Vec<Entry>, WalError>) -> Result<Vec<RaftEntry>, io::Error> {
-    let entries = entries.map_err(io::Error::other)?.into_iter();
-    entries
-        .map(|entry| from_wal_entry(entry).map_err(io::Error::other))
-        .collect()
 }
 
 fn without_command(mut entry: RaftEntry) -> RaftEntry {
@@ -194,7 +178,12 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<_> = entries.into_iter().map(|entry| to_entry(&entry)).collect();
+        let entries = entries.into_iter().inspect(|entry| {
+            if matches!(entry.payload, EntryPayload::Membership(_)) {
+                self.memberships().push(entry.clone());
+            }
+        });
+        let entries: Vec<_> = entries.map(|entry| to_entry(&entry)).collect();
         if planted(Bug::AppendBeforeSync) {
             self.wal.append(entries, Box::new(|_| {}));
             callback.io_completed(Ok(()));
@@ -244,19 +233,20 @@ impl RaftLogReader<TypeConfig> for LogStorage {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        if self.is_loading.load(Ordering::Relaxed) {
-            return self
-                .entries_stream(range)
-                .await
-                .map_ok(without_command)
-                .try_collect()
-                .await;
+        let ((from, to), mut entries) = (self.bounds(&range), Vec::new());
+        loop {
+            let next = LogIndex(from.0 + entries.len() as u64);
+            let batch = self.reader.read_batch(next, to).await?;
+            match self.is_loading.load(Ordering::Relaxed) {
+                _ if batch.is_empty() => return Ok(entries),
+                true => entries.extend(batch.into_iter().map(without_command)),
+                false => entries.extend(batch),
+            }
         }
-        let (from, to) = self.bounds(&range);
-        from_entries(self.wal.read(from, to, usize::MAX))
     }
 
-    /// Streams entries for applying, because after a long outage the range may not fit in memory.
+    /// Lists the entries to apply, without their commands and without disk I/O. openraft collects the whole range, which
+    /// may not fit in memory after an outage, so the state machine reads the commands itself.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -264,26 +254,25 @@ impl RaftLogReader<TypeConfig> for LogStorage {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let ((from, to), log) = (self.bounds(&range), &*self);
-        let batches = stream::try_unfold(from, move |next| async move {
-            if next >= to {
-                return io::Result::Ok(None);
-            }
-            let entries = from_entries(log.read_batch(next, to).await?)?;
-            let after = LogIndex(next.0 + entries.len() as u64);
-            Ok((after > next).then(|| (stream::iter(entries.into_iter().map(Ok)), after)))
-        });
-        batches.try_flatten()
+        let ((from, to), wal) = (self.bounds(&range), &self.wal);
+        let is_listed = |entry: &mut RaftEntry| to_index(entry.log_id.index) < to;
+        let memberships: Vec<_> = self.memberships().extract_if(.., is_listed).collect();
+        let term_at = move |index| wal.log_id_at(LogIndex(index)).map(|id| id.term);
+        let only_term = term_at(from.0).filter(|first| Some(*first) == term_at(to.0 - 1));
+        stream::iter((from.0..to.0).map(move |index| {
+            let term = only_term.or_else(|| term_at(index));
+            let log_id = term
+                .and_then(|term| from_position(LogIndex(index), term))
+                .ok_or_else(|| io::Error::other(format!("the log lacks the committed entry {index}")))?;
+            let membership = memberships.iter().find(|entry| entry.log_id == log_id);
+            let payload = membership.map_or(EntryPayload::Blank, |entry| entry.payload.clone());
+            Ok(RaftEntry { log_id, payload })
+        }))
     }
 
-    /// Returns no entries if they were purged concurrently, because an error would stop the member. openraft retains
-    /// entries for its streams only while it leads, and a stream may briefly outlive that.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
         // The log may be truncated meanwhile. openraft discards the entries then, because the leader has changed.
-        match self.read_batch(to_index(start), to_index(end)).await? {
-            Err(WalError::Purged { .. }) => Ok(Vec::new()),
-            entries => from_entries(entries),
-        }
+        self.reader.read_batch(to_index(start), to_index(end)).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {

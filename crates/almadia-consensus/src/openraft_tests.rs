@@ -1,40 +1,37 @@
-//! Tests the workarounds for bugs in the pinned openraft version, in virtual time.
-//!
-//! Each bug is also reproduced without its workaround. If that fails after an openraft upgrade, remove the workaround.
+//! Tests what this crate relies on in openraft, in virtual time.
 
-use crate::applier::{AppliedBatch, ApplySink};
+use crate::applier::{AppliedBatch, Applier, ApplySink};
 use crate::entry::to_entry;
 use crate::inbound::{install, to_snapshot};
 use crate::liveness::Liveness;
+use crate::log_reader::LogReader;
 use crate::log_storage::LogStorage;
 use crate::membership::decode_stored;
 use crate::network::{DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
-use crate::outbound::{OutboundSnapshotSource, PeerClient, PeerClientFactory};
-use crate::raft::{RaftEntry, RaftLogId, RaftVote, TypeConfig, from_position, to_vote};
+use crate::outbound::{OutboundSnapshotSource, PeerClientFactory};
+use crate::raft::{Payload, RaftEntry, RaftLogId, RaftVote, TypeConfig, from_position, to_vote};
 use crate::settings::Settings;
-use crate::state_machine::{Raft, RaftSnapshot, SnapshotData, StateMachine};
+use crate::state_machine::{Raft, RaftSnapshot, StateMachine};
 use crate::storage_thread::{NewestView, StorageHandle};
 use crate::wire::WireVote;
 use crate::wire::control::{self, ControlRequest, ControlResponse, ResponseKind, WireVoteResponse};
 use almadia_command::membership::MemberInfo;
 use almadia_command::membership::bootstrap_membership;
-use almadia_command::{LogIndex, MemberId, Term, Ticket};
+use almadia_command::{LogIndex, MemberId, Proposal, Term, Ticket};
 use almadia_disk::MemDisk;
 use almadia_store::disk::{DiskStore, Options};
 use almadia_store::{Store, View};
 use almadia_wal::Wal;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryStreamExt};
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{Fatal, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
-};
-use openraft::{EntryPayload, OptionalSend, RaftLogReader};
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{EntryPayload, RaftLogReader};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 const OWN: MemberId = MemberId(1);
@@ -51,22 +48,17 @@ const JOB_TIME: Duration = Duration::from_secs(1);
 /// A peer that still follows the old leader does not cancel a pre-vote round. A later term does.
 #[tokio::test(start_paused = true)]
 async fn committed_vote_of_current_term_does_not_cancel_pre_vote() {
-    let term_after_round = async |rejection_term, is_guarded| {
+    let term_after_round = async |rejection_term| {
         let peers = MockPeers {
             rejection: vote(rejection_term, 3, true),
         };
-        let (raft, _) = start(peers, is_guarded).await;
+        let (raft, _) = start(peers).await;
         raft.trigger().elect(true).await.unwrap();
         sleep(10 * STEP).await;
         raft.metrics().borrow_watched().current_term
     };
-    assert_eq!(term_after_round(1, true).await, 2, "the member campaigns");
-    assert_eq!(
-        term_after_round(5, true).await,
-        5,
-        "the member adopts the later term"
-    );
-    assert_eq!(term_after_round(1, false).await, 1, "openraft ignores the grant");
+    assert_eq!(term_after_round(1).await, 2, "the member campaigns");
+    assert_eq!(term_after_round(5).await, 5, "the member adopts the later term");
 }
 
 /// A snapshot is installed although earlier appends are still in openraft's command queue.
@@ -78,11 +70,6 @@ async fn snapshot_install_waits_for_queued_appends() {
     assert_eq!(install(&raft, leader, snapshot).await, Ok(leader));
     sleep(STEP).await;
     assert_eq!(raft.metrics().borrow_watched().last_applied, Some(log_id(20, 2)));
-
-    // Without the barrier, openraft tries to apply entries that the snapshot has replaced.
-    let (raft, snapshot) = start_with_queued_appends(leader).await;
-    let result = raft.install_full_snapshot(leader, snapshot).await;
-    assert!(matches!(result, Err(Fatal::Panicked)), "{result:?}");
 }
 
 /// openraft reads entries for replication on the consensus thread, which must not block on the disk.
@@ -92,10 +79,7 @@ async fn consensus_thread_reads_only_in_memory_entries() {
     let reader = builder.max_blocking_threads(1).build().unwrap();
     let (release, stalled) = std::sync::mpsc::channel::<()>();
     reader.spawn_blocking(move || stalled.recv());
-    let (keeper, store) = empty_store();
-    let (machine, _) = state_machine(store, StorageHandle::spawn_inline(keeper));
-    let liveness = Arc::new(Liveness::new(Settings::default()));
-    let mut log = log_storage(&machine, liveness).with_file_reader(Some(reader.handle().clone()));
+    let mut log = log_storage(Some(reader.handle().clone()));
     sleep(STEP).await;
 
     let newest = log.limited_get_log_entries(LAST_INDEX - 1, LAST_INDEX);
@@ -107,9 +91,28 @@ async fn consensus_thread_reads_only_in_memory_entries() {
     reader.shutdown_background();
 }
 
+/// openraft collects all entries of a commit, and panics if a membership change does not return its membership.
+#[tokio::test(start_paused = true)]
+async fn entries_to_apply_have_memberships_but_no_commands() {
+    let mut log = log_storage(None);
+    let command = EntryPayload::Normal(Payload(Proposal::new(OWN, Ticket(1), b"large")));
+    let change = EntryPayload::Membership(decode_stored(&membership()).unwrap().membership().clone());
+    let entries = [(11, command), (12, change)].map(|(index, payload)| RaftEntry {
+        log_id: log_id(index, 2),
+        payload,
+    });
+    log.append(entries, IOFlushed::noop()).await.unwrap();
+
+    let listed: Vec<_> = log.entries_stream(9..12).await.try_collect().await.unwrap();
+    let ids: Vec<_> = listed.iter().map(|entry| entry.log_id).collect();
+    assert_eq!(ids, [log_id(10, 1), log_id(11, 2), log_id(12, 2)]);
+    assert!(matches!(listed[1].payload, EntryPayload::Blank));
+    assert!(matches!(listed[2].payload, EntryPayload::Membership(_)));
+}
+
 /// Returns a member with two appends queued behind a slow snapshot installation, and a newer snapshot.
 async fn start_with_queued_appends(leader: RaftVote) -> (Raft, RaftSnapshot) {
-    let (raft, keeper) = start(MockPeers { rejection: leader }, true).await;
+    let (raft, keeper) = start(MockPeers { rejection: leader }).await;
     let (older, newer) = (snapshot(&keeper, 5, 1).await, snapshot(&keeper, 20, 2).await);
     let installing = raft.clone();
     tokio::spawn(async move { install(&installing, leader, older).await });
@@ -139,46 +142,56 @@ async fn snapshot(keeper: &StorageHandle, index: u64, term: u64) -> RaftSnapshot
 }
 
 /// Starts openraft on real storage. The member has voted for member 3 in term 1 but has not seen the election result.
-async fn start(peers: MockPeers, is_guarded: bool) -> (Raft, StorageHandle) {
+async fn start(peers: MockPeers) -> (Raft, StorageHandle) {
     let (keeper, store) = empty_store();
     let keeper = StorageHandle::spawn_slow(keeper, || JOB_TIME);
     let liveness = Arc::new(Liveness::new(Settings::default()));
-    let (machine, view) = state_machine(store, keeper.clone());
-    let log = log_storage(&machine, liveness.clone());
+    let (log, machine, view) = storage(store, keeper.clone(), None);
     let state = OutboundSnapshotSource {
         keeper: keeper.clone(),
         newest: NewestView::new(move || view.load_full()),
         purge_guards: Default::default(),
         shortage: Default::default(),
     };
-    let outbound = PeerClientFactory::new(
+    let network = PeerClientFactory::new(
         OWN,
         Arc::new(peers),
         state,
-        Arc::default(),
         Default::default(),
         Arc::default(),
         liveness,
     );
-    let network = PreVoteNetwork {
-        outbound,
-        unguarded: (!is_guarded).then_some(peers),
-    };
     let config = Arc::new(Settings::default().to_openraft().validate().unwrap());
     let raft = Raft::new(OWN.0, config, network, log, machine).await.unwrap();
     (raft, keeper)
 }
 
-fn state_machine(store: Store, keeper: StorageHandle) -> (StateMachine, Arc<ArcSwap<View>>) {
-    let runtime = tokio::runtime::Handle::current();
+fn storage(
+    store: Store,
+    keeper: StorageHandle,
+    file_runtime: Option<Handle>,
+) -> (LogStorage, StateMachine, Arc<ArcSwap<View>>) {
     let liveness = Arc::new(Liveness::new(Settings::default()));
-    let applier = crate::applier::Applier::new(store, OWN, Arc::new(NoopApplySink), Arc::default(), liveness);
-    StateMachine::new(applier, keeper, runtime).unwrap()
+    let applier = Applier::new(
+        store,
+        OWN,
+        Arc::new(NoopApplySink),
+        Arc::default(),
+        liveness.clone(),
+    );
+    let reader = LogReader {
+        wal: wal(),
+        file_runtime,
+    };
+    let (machine, view) = StateMachine::new(applier, reader.clone(), keeper, Handle::current()).unwrap();
+    let checkpoint = machine.newest_checkpoint();
+    let log = LogStorage::new(reader, checkpoint, Default::default(), Arc::default(), liveness);
+    (log, machine, view)
 }
 
-fn log_storage(machine: &StateMachine, liveness: Arc<Liveness>) -> LogStorage {
-    let checkpoint = machine.newest_checkpoint();
-    LogStorage::new(wal(), checkpoint, Default::default(), Arc::default(), liveness)
+fn log_storage(file_runtime: Option<Handle>) -> LogStorage {
+    let (keeper, store) = empty_store();
+    storage(store, StorageHandle::spawn_inline(keeper), file_runtime).0
 }
 
 fn wal() -> Wal {
@@ -270,73 +283,5 @@ impl PeerNetwork for MockPeers {
             }
         });
         Box::pin(async { Ok(pipe) })
-    }
-}
-
-/// A network that delivers only pre-votes.
-struct PreVoteNetwork {
-    outbound: PeerClientFactory,
-    /// If set, responses from these peers bypass [`PeerClient`] and its workaround.
-    unguarded: Option<MockPeers>,
-}
-
-struct PreVoteClient {
-    target: u64,
-    client: PeerClient,
-    unguarded: Option<MockPeers>,
-}
-
-impl RaftNetworkFactory<TypeConfig> for PreVoteNetwork {
-    type Network = PreVoteClient;
-
-    async fn new_client(&mut self, target: u64, node: &MemberInfo) -> PreVoteClient {
-        PreVoteClient {
-            target,
-            client: self.outbound.new_client(target, node).await,
-            unguarded: self.unguarded,
-        }
-    }
-}
-
-impl RaftNetworkV2<TypeConfig> for PreVoteClient {
-    type SnapshotData = SnapshotData;
-
-    async fn pre_vote(
-        &mut self,
-        request: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self.unguarded {
-            Some(peers) => Ok(peers.respond(self.target).await),
-            None => {
-                openraft::network::NetVote::<TypeConfig>::pre_vote(&mut self.client, request, option).await
-            }
-        }
-    }
-
-    async fn vote(
-        &mut self,
-        _: VoteRequest<TypeConfig>,
-        _: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Err(RPCError::Unreachable(Unreachable::from_string("not delivered")))
-    }
-
-    async fn append_entries(
-        &mut self,
-        _: AppendEntriesRequest<TypeConfig>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        unreachable!("the member never leads")
-    }
-
-    async fn full_snapshot(
-        &mut self,
-        _: RaftVote,
-        _: RaftSnapshot,
-        _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        _: RPCOption,
-    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        unreachable!("the member never leads")
     }
 }

@@ -28,7 +28,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Payload, u64, MemberInfo>;
+    type Membership = RaftMembership;
+    type MembershipEdit = openraft::impls::ChangeMembers<u64, MemberInfo>;
+    type Payload = EntryPayload<Payload, RaftMembership>;
     type Entry = openraft::Entry<CommittedLeader, Self::Payload>;
     type AsyncRuntime = crate::rng::Runtime;
     type Responder<T>

@@ -13,6 +13,7 @@ use almadia_command::{Actor, Control, ControlKind, Entry, LogIndex, MemberId, Pr
 use almadia_store::View;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use std::sync::Arc;
@@ -128,7 +129,7 @@ impl RaftHandle {
 
     pub(crate) async fn send_heartbeats(&self) {
         // It fails only when consensus has stopped, which the caller notices by itself.
-        let _ = self.raft.trigger().heartbeat().await;
+        let _ = self.raft.trigger().heartbeat().boxed().await;
     }
 
     /// Appends a control command as leader of `term`, without waiting for its commit. It has no origin, so no member reports an

@@ -8,15 +8,13 @@ use crate::liveness::Liveness;
 use crate::liveness::health::STALL_MAX;
 use crate::log_storage::LogStorage;
 use crate::outbound::PeerClientFactory;
+use crate::raft::to_index;
 use crate::settings::Settings;
 use crate::state_machine::{Raft, StateMachine};
 use almadia_command::{LogIndex, MemberId};
-use futures_util::{StreamExt, TryStreamExt};
+use openraft::LogIdOptionExt;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
-use openraft::{LogIdOptionExt, RaftLogReader};
-use std::future::ready;
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -45,11 +43,7 @@ async fn replay(log: &mut LogStorage, machine: &mut StateMachine, liveness: &Liv
     if applied >= committed {
         return Ok(());
     }
-    let entries = log
-        .entries_stream(applied.next_index()..committed.next_index())
-        .await;
-    let entries = entries.take_while(|_| ready(!liveness.unapplied.is_skipping()));
-    let entries = pin!(entries.map_ok(|entry| (entry, None)));
+    let (from, to) = (to_index(applied.next_index()), to_index(committed.next_index()));
     let give_up = async {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -61,7 +55,7 @@ async fn replay(log: &mut LogStorage, machine: &mut StateMachine, liveness: &Liv
     };
     tokio::select! {
         biased;
-        replayed = machine.apply(entries) => replayed?,
+        replayed = machine.apply_range(from, to) => replayed?,
         () = give_up => {}
     }
     if liveness.unapplied.is_skipping() {

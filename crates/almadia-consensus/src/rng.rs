@@ -4,7 +4,6 @@
 //! instance, so the seed is global. It is either per process, mixed at each member's startup, or per thread in a
 //! simulation.
 
-use crate::settings::VOTE_TIMEOUT;
 use futures_util::FutureExt;
 use openraft::OptionalSend;
 use openraft::impls::TokioRuntime;
@@ -84,12 +83,11 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::sleep_until(deadline)
     }
 
-    /// Overrides openraft's peer request timeouts, which are too short for slow disks. `outbound` applies its own.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration.max(VOTE_TIMEOUT), future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

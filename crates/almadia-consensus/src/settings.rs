@@ -38,8 +38,7 @@ impl Default for Settings {
 impl Settings {
     /// Derives the settings from etcd's `--election-timeout` T and `--heartbeat-interval`. Election timeouts are 0.3 T
     /// to 0.6 T, and the heartbeat interval is capped at a third of the minimum. With the leader lease, a follower
-    /// campaigns after nine missed heartbeats. More would waste idle CPU time, since openraft wakes five times for
-    /// each.
+    /// campaigns after nine missed heartbeats. More would waste idle CPU time.
     pub fn from_etcd(election_ms: u64, heartbeat_ms: u64) -> Self {
         let election_min_ms = (election_ms * 3 / 10).max(20);
         let election_max_ms = (election_ms * 6 / 10).max(election_min_ms + 10);

@@ -6,10 +6,11 @@
 use crate::applier::{AppliedBatch, Applier, ApplyThread, PendingBatch};
 use crate::background::{BackgroundJob, Foreground};
 use crate::liveness::{HealthProblem, Liveness};
+use crate::log_reader::LogReader;
 use crate::membership::decode_stored;
 use crate::metrics::RaftMetrics;
 use crate::raft::{
-    Payload, RaftEntry, RaftLogId, RaftSnapshotMeta, RaftStoredMembership, TypeConfig, from_position,
+    RaftEntry, RaftLogId, RaftSnapshotMeta, RaftStoredMembership, TypeConfig, from_position, to_index,
     to_position,
 };
 use crate::storage_thread::StorageHandle;
@@ -20,7 +21,7 @@ use almadia_store::disk::{SnapshotSink, StorageError};
 use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use openraft::{OptionalSend, RaftSnapshotBuilder};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Handle;
@@ -30,10 +31,6 @@ use tokio::time::Instant;
 /// more than they save.
 const OFFLOADED_ENTRIES_MIN: usize = 24;
 
-/// Maximum size of an apply batch. A larger backlog is split, so that a member that is catching up can write
-/// checkpoints and evict values between batches.
-const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
-
 /// A running openraft instance with this state machine.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -42,6 +39,7 @@ pub struct StateMachine {
     /// The lock is never contended. It exists only to share the applier with the apply runtime.
     applier: Arc<tokio::sync::Mutex<Applier>>,
     apply_runtime: Handle,
+    log: LogReader,
     liveness: Arc<Liveness>,
     published: Arc<ArcSwap<View>>,
     keeper: StorageHandle,
@@ -84,6 +82,7 @@ impl StateMachine {
     /// Fails if the stored membership cannot be decoded.
     pub fn new(
         mut applier: Applier,
+        log: LogReader,
         keeper: StorageHandle,
         apply_runtime: Handle,
     ) -> Result<(Self, Arc<ArcSwap<View>>), io::Error> {
@@ -97,6 +96,7 @@ impl StateMachine {
             metrics: applier.metrics.clone(),
             applier: Arc::new(applier.into()),
             apply_runtime,
+            log,
             published: published.clone(),
             keeper,
             checkpoint,
@@ -104,22 +104,36 @@ impl StateMachine {
         Ok((machine, published))
     }
 
-    async fn apply_batch(&self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
-        let (entries, responders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-        let mut applier = self.applier.clone().lock_owned().await;
-        let (first, _) = to_position(entries.first().map(|entry| &entry.log_id));
-        if self.liveness.unapplied.is_skipping() {
-            let (last, _) = to_position(entries.last().map(|entry| &entry.log_id));
-            assert!(
-                self.liveness.unapplied.is_abandoned(last),
-                "only abandoned entries are skipped"
-            );
-            return Ok(());
+    /// Applies the entries `from..to` in batches, so that a member that is catching up can write checkpoints and evict
+    /// values between them.
+    pub(crate) async fn apply_range(&self, mut from: LogIndex, to: LogIndex) -> io::Result<()> {
+        let Liveness {
+            applies, unapplied, ..
+        } = &*self.liveness;
+        while from < to && !unapplied.is_skipping() {
+            // Reading the entries can hang too.
+            applies.begin(0, Instant::now());
+            let entries = self.log.read_batch(from, to).await?;
+            let missing = || io::Error::other(format!("the log lacks the committed entry {from}"));
+            let last = to_index(entries.last().ok_or_else(missing)?.log_id.index);
+            self.apply_batch(from, entries).await?;
+            from = last.next();
         }
+        assert!(
+            from >= to || unapplied.is_abandoned(LogIndex(to.0 - 1)),
+            "only abandoned entries are skipped"
+        );
+        applies.finish();
+        Ok(())
+    }
+
+    async fn apply_batch(&self, first: LogIndex, entries: Vec<RaftEntry>) -> io::Result<()> {
+        let mut applier = self.applier.clone().lock_owned().await;
+        let is_small = entries.len() < OFFLOADED_ENTRIES_MIN;
         let scheduler = self.keeper.scheduler();
         scheduler.record_apply_start(self.metrics.committed.find(first));
         let mut batch = PendingBatch::new(entries);
-        if responders.len() < OFFLOADED_ENTRIES_MIN {
+        if is_small {
             applier.apply(&mut batch, ApplyThread::Raft).await?;
         }
         if !batch.is_applied() {
@@ -130,10 +144,6 @@ impl StateMachine {
         if let Some(received_at) = self.metrics.received.find(first) {
             scheduler.record_latency(Foreground::Write, received_at.elapsed());
         }
-        responders
-            .into_iter()
-            .flatten()
-            .for_each(|responder| responder.send(()));
         Ok(())
     }
 
@@ -165,14 +175,6 @@ impl StateMachine {
     }
 }
 
-fn memory_bytes(entry: &RaftEntry) -> usize {
-    size_of::<EntryResponder<TypeConfig>>()
-        + match &entry.payload {
-            EntryPayload::Normal(Payload(proposal)) => proposal.bytes().len(),
-            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-        }
-}
-
 fn position_of(view: &View) -> Option<RaftLogId> {
     let (index, term) = view.applied();
     from_position(index, term)
@@ -201,21 +203,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        // Reading the entries can hang too.
-        self.liveness.applies.begin(0, Instant::now());
-        while let Some(item) = entries.next().await.transpose()? {
-            bytes += memory_bytes(&item.0);
-            batch.push(item);
-            if bytes >= BATCH_BYTES_MAX {
-                self.apply_batch(std::mem::take(&mut batch)).await?;
-                bytes = 0;
-            }
+        // The entries have no commands: see `LogStorage::entries_stream`.
+        let (mut range, mut responders) = (None, Vec::new());
+        while let Some((entry, responder)) = entries.next().await.transpose()? {
+            let index = to_index(entry.log_id.index);
+            range.get_or_insert(index..index).end = index.next();
+            responders.extend(responder);
         }
-        if !batch.is_empty() {
-            self.apply_batch(batch).await?;
+        if let Some(range) = range {
+            self.apply_range(range.start, range.end).await?;
         }
-        self.liveness.applies.finish();
+        responders.into_iter().for_each(|responder| responder.send(()));
         Ok(())
     }
 

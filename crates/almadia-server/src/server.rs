@@ -34,8 +34,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tracing::warn;
 
-/// Thread count of the peer and consensus runtime. It must be 1: with more, a replication stream of openraft
-/// 0.10.0-alpha.37 can send a later leader's commit index under its own vote (`docs/internals/consensus.md`).
+/// Thread count of the peer and consensus runtime.
 const PEER_THREADS: usize = 1;
 
 /// Maximum number of concurrent connections on the metrics listener.

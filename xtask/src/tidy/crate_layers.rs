@@ -52,7 +52,7 @@ const TOOLS: &[Row] = &[
     ("bench", "net proto client testbed"),
 ];
 
-/// The programs, and the replacements in patches/.
+/// The programs.
 const OTHERS: &[Row] = &[
     (
         "almadia",
@@ -60,7 +60,6 @@ const OTHERS: &[Row] = &[
          client undo backup testbed cli bench",
     ),
     ("xtask", ""),
-    ("base2histogram", ""),
 ];
 
 /// Crates that only the tests of a crate may import: disks and networks in memory.

@@ -8,7 +8,7 @@ use super::checkout::Checkout;
 /// Checks that each document named in source, scripts and manifests exists.
 pub fn check(checkout: &Checkout) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for file in checkout.files.iter().filter(|file| is_ours(&file.path)) {
+    for file in checkout.files.iter().filter(|file| may_cite(&file.path)) {
         for (number, line) in file.text.lines().enumerate() {
             for name in documents(line) {
                 let is_there = checkout.files.iter().any(|file| {
@@ -29,12 +29,11 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
     problems
 }
 
-/// Whether a file is our own and may cite documents without links. Documents are left out: their links are checked.
-fn is_ours(path: &str) -> bool {
-    !path.starts_with("patches/")
-        && [".rs", ".toml", ".sh", ".py", ".yaml"]
-            .iter()
-            .any(|end| path.ends_with(end))
+/// Whether a file may cite documents without links. Documents are left out: their links are checked.
+fn may_cite(path: &str) -> bool {
+    [".rs", ".toml", ".sh", ".py", ".yaml"]
+        .iter()
+        .any(|end| path.ends_with(end))
 }
 
 /// Names of Markdown files in a comment, except in web addresses.

@@ -7,6 +7,7 @@ use crate::raft::to_position;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{Author, Cause, LogIndex, MemberId};
 use bytes::Bytes;
+use futures_util::FutureExt;
 
 impl Consensus {
     /// Returns the members in the latest membership entry.
@@ -44,7 +45,10 @@ impl Consensus {
         change: MemberChange,
     ) -> Result<LogIndex, ChangeError> {
         let lock = &self.versions.changing;
-        change::propose(&self.handle, self.saved_term(), lock, author, seen, change).await
+        // Boxed, because openraft's future is deeply nested.
+        change::propose(&self.handle, self.saved_term(), lock, author, seen, change)
+            .boxed()
+            .await
     }
 
     /// Returns the members of the last applied membership, or of the latest one in the log if none is applied.

@@ -22,6 +22,7 @@ use crate::inbound::{self, ControlService, ControlTraffic};
 use crate::leader_lease::{LeaderLease, SentLeaderState};
 use crate::leader_state::{self, LastContact, RaftStatus};
 use crate::liveness::Liveness;
+use crate::log_reader::LogReader;
 use crate::log_storage::LogStorage;
 use crate::metrics::RaftMetrics;
 use crate::network::{Lane, PeerAddress, PeerNetwork, Pipe};
@@ -42,7 +43,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -168,25 +169,27 @@ impl Consensus {
         let mut applier = Applier::new(parts.store, own, parts.sink, metrics.clone(), liveness.clone());
         applier.pace = options.apply_pace;
         let runtime = options.apply_runtime.clone().unwrap_or_else(Handle::current);
-        let (machine, view) = StateMachine::new(applier, keeper.clone(), runtime).map_err(ended)?;
+        let reader = LogReader {
+            wal: wal.clone(),
+            file_runtime: options.apply_runtime,
+        };
+        let (machine, view) =
+            StateMachine::new(applier, reader.clone(), keeper.clone(), runtime).map_err(ended)?;
         let (checkpoint, term) = (machine.newest_checkpoint(), saved_term.clone());
-        let log = LogStorage::new(wal.clone(), checkpoint, term, metrics.clone(), liveness.clone())
-            .with_file_reader(options.apply_runtime);
+        let log = LogStorage::new(reader, checkpoint, term, metrics.clone(), liveness.clone());
         let (checkpoints, views) = (machine.checkpoints(), view.clone());
         let state = OutboundSnapshotSource::new(keeper.clone(), NewestView::new(move || views.load_full()));
-        let (announced, running) = (SentLeaderState::default(), Arc::<OnceLock<_>>::default());
+        let announced = SentLeaderState::default();
         let outbound = PeerClientFactory::new(
             own,
             network.clone(),
             state.clone(),
-            running.clone(),
             announced.clone(),
             metrics.clone(),
             liveness.clone(),
         );
         let read_links = outbound.read_links();
         let raft = replay::start_raft(own, settings, outbound, (log, machine), &liveness).await?;
-        running.get_or_init(|| raft.metrics());
         elections::campaign_after(&raft, own, voted, vote_delay);
         let term = saved_term.clone();
         let lease = LeaderLease::new(own, &raft, announced.clone(), term, liveness.clone());

@@ -3,7 +3,6 @@
 use crate::elections::RestartVoteDelay;
 use crate::error::to_text;
 use crate::leader_state::LastContact;
-use crate::liveness::health::STALL_MAX;
 use crate::liveness::{LeaderLossCause, Liveness};
 use crate::network::Pipe;
 use crate::raft::{RaftLogId, RaftVote, TypeConfig, from_position};
@@ -15,13 +14,12 @@ use crate::wire::control::{
     WireTransfer, WireVoteRequest, WireVoteResponse,
 };
 use almadia_command::planted::{Bug, Mutant, planted};
-use almadia_command::{ClusterVersion, LogIndex, MemberId, Term};
+use almadia_command::{ClusterVersion, MemberId, Term};
 use almadia_wal::Wal;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::type_config::TypeConfigExt;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Classifies a control connection by the requests received on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +105,13 @@ impl ControlService {
         }
         self.liveness.rollbacks.check_candidate(wire.last.into())?;
         let mut request = VoteRequest::new(wire.vote.into(), wire.last.into());
-        request.leadership_transfer = wire.leadership_transfer;
+        if wire.leadership_transfer {
+            // The request does not name the transferring leader, but that can only be the leader of the previous term.
+            let own = self.raft.with_raft_state(|state| *state.vote_ref());
+            let own = own.await.map_err(to_text)?;
+            request.leadership_transfer_from =
+                (own.leader_id.term.checked_add(1) == Some(wire.vote.term)).then_some(own);
+        }
         let requested = request.vote;
         let mut response = self.raft.vote(request).await.map_err(to_text)?;
         if planted(Bug::VoteAlwaysGranted) {
@@ -183,20 +187,12 @@ impl ControlService {
     }
 
     /// Passes a heartbeat to openraft, and returns as soon as openraft has renewed the leader's lease. openraft's own
-    /// response also waits for all earlier entries to be synced, although a heartbeat acknowledges none of them.
+    /// response also waits for a snapshot installation, which can take minutes.
     async fn process_heartbeat(&self, heartbeat: WireHeartbeat) -> Result<WireHeartbeatResponse, String> {
         let (vote, received_at): (RaftVote, _) = (heartbeat.vote.into(), TypeConfig::now());
-        // openraft queues a response for each accepted heartbeat until the disk returns. One that names an entry after
-        // the end of the log renews the lease too, but is rejected at once.
-        let is_hung = self.liveness.syncs.sample().0 >= STALL_MAX;
-        let after_log = from_position(LogIndex(u64::MAX / 2), Term(heartbeat.vote.term));
         let request = AppendEntriesRequest {
             vote,
-            prev_log_id: if is_hung {
-                after_log
-            } else {
-                heartbeat.matching.into()
-            },
+            prev_log_id: heartbeat.matching.into(),
             entries: Vec::new(),
             leader_commit: heartbeat.committed.into(),
         };
@@ -208,17 +204,21 @@ impl ControlService {
             is_renewed.await.is_ok_and(|is_renewed| is_renewed)
                 && self.saved_term.get().0 >= heartbeat.vote.term
                 && !self.liveness.syncs.is_blocking()
-                && !Mutant::HeartbeatAwaitsSync.is_planted()
         };
         let response = tokio::select! {
             biased;
             response = self.raft.append_entries(request) => response.map_err(to_text)?,
-            true = lease_renewed => AppendEntriesResponse::Success,
+            true = lease_renewed => Ok(None),
         };
+        while Mutant::HeartbeatAwaitsSync.is_planted()
+            && self.liveness.syncs.sample().0 > TypeConfig::now() - received_at
+        {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
         Ok(WireHeartbeatResponse {
-            conflict: matches!(response, AppendEntriesResponse::Conflict) && !is_hung,
+            conflict: matches!(response, Err(AppendError::Conflict { .. })),
             higher: match response {
-                AppendEntriesResponse::HigherVote(vote) => Some((&vote).into()),
+                Err(AppendError::HigherVote(vote)) => Some((&vote).into()),
                 _ => None,
             },
             ..WireHeartbeatResponse::default()

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use openraft::OptionalSend;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ const BYTES_IN_FLIGHT_MAX: usize = 8 * 1024 * 1024;
 /// Response timeout for a stream. It is suspended while the peer reports pending disk syncs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) type AppendStream<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>;
+pub(super) type AppendStream<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>;
 
 const OVERTAKEN: &str = "the peer has fallen behind the retained log";
 
@@ -156,7 +156,7 @@ where
     }
 
     /// Sends batches until a response arrives; `None` if every batch is sent and acknowledged.
-    async fn next_response(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
+    async fn next_response(&mut self) -> Option<Result<AppendResult<TypeConfig>, RpcError>> {
         loop {
             let can_send = self.outgoing.is_none()
                 && self.in_flight.len() < BATCHES_IN_FLIGHT_MAX
@@ -176,7 +176,8 @@ where
                     };
                     self.in_flight_bytes -= self.in_flight.pop_front().expect("it was sent").0;
                     self.deadline = Instant::now() + RESPONSE_TIMEOUT;
-                    return Some(decode_response(frame).map_err(|error| network_error(&error.to_string())));
+                    let response = decode_response(frame).map(|response| response.map_err(Into::into));
+                    return Some(response.map_err(|error| network_error(&error.to_string())));
                 }
                 sent = send_frame(&self.pipe.send, &mut self.outgoing), if self.outgoing.is_some() => {
                     if !sent {
@@ -239,7 +240,7 @@ async fn next_batch<S: Stream + Unpin>(input: &mut Option<S>) -> Option<S::Item>
 }
 
 type Step<'s, S> = Option<(
-    Result<StreamAppendResult<TypeConfig>, RpcError>,
+    Result<AppendResult<TypeConfig>, RpcError>,
     Option<AppendSession<'s, S>>,
 )>;
 
@@ -258,10 +259,10 @@ where
         Ok(Ok(last)) => {
             rollbacks.record_acknowledged(session.peer, session.term, *last);
         }
-        Ok(Err(StreamAppendError::Conflict(at))) => {
+        Ok(Err(AppendError::Conflict { log_id: at, .. })) => {
             rollbacks.record_conflict(session.peer, session.term, *at)
         }
-        Ok(Err(StreamAppendError::HigherVote(_))) => {}
+        Ok(Err(AppendError::HigherVote(_))) => {}
         Err(_) => session.shared.peer_metrics.failures.inc(),
     }
     let continues = matches!(response, Ok(Ok(_)));

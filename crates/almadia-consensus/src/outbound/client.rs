@@ -1,13 +1,12 @@
 //! Holds the connections and the shared state for one peer.
 
-use super::address::CurrentPeerAddress;
 use super::control::ControlLink;
 use super::error::{RpcError, network_error, unreachable_peer};
 use super::snapshot::OutboundSnapshotSource;
 use crate::leader_lease::SentLeaderState;
 use crate::liveness::Liveness;
 use crate::metrics::{PeerMetrics, RaftMetrics};
-use crate::network::{Lane, PeerNetwork, Pipe};
+use crate::network::{Lane, PeerAddress, PeerNetwork, Pipe};
 use crate::raft::TypeConfig;
 use crate::wire::control::{RequestKind, ResponseKind};
 use almadia_command::MemberId;
@@ -72,7 +71,7 @@ impl ControlClient {
 /// openraft's client for one peer.
 pub struct PeerClient {
     pub(super) requests: ControlClient,
-    pub(super) peer_address: CurrentPeerAddress,
+    pub(super) address: PeerAddress,
     pub(super) network: Arc<dyn PeerNetwork>,
     pub(super) state: OutboundSnapshotSource,
     pub(super) announced: SentLeaderState,
@@ -86,7 +85,7 @@ pub struct PeerClient {
 impl PeerClient {
     pub(super) async fn dial(&self, lane: Lane) -> Result<Pipe, RpcError> {
         self.network
-            .dial(self.peer_address.now(), lane)
+            .dial(self.address.clone(), lane)
             .await
             .map_err(|error| {
                 self.requests.peer_metrics.failures.inc();

@@ -2,10 +2,10 @@
 //!
 //! It dials when there is a request and no connection, at most once per [`REDIAL_DELAY`] while the peer is down.
 
-use super::address::CurrentPeerAddress;
 use super::error::{RpcError, network_error, unreachable_peer};
-use crate::network::{DialError, Lane, PIPE_FRAMES_MAX, PeerNetwork, Pipe};
+use crate::network::{DialError, Lane, PIPE_FRAMES_MAX, PeerAddress, PeerNetwork, Pipe};
 use crate::wire::control::{ControlRequest, ControlResponse, RequestKind, ResponseKind, decode, encode};
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -28,9 +28,19 @@ impl ControlLinks {
         self.lock().get(&peer).cloned()
     }
 
-    /// Returns the link to a peer, creating it with `new` if necessary.
-    pub fn get_or_insert(&self, peer: u64, new: impl FnOnce() -> ControlLink) -> Arc<ControlLink> {
-        self.lock().entry(peer).or_insert_with(|| Arc::new(new())).clone()
+    /// Returns the link to a peer, creating it if necessary. Its next connection goes to `address`.
+    pub fn update(&self, address: &PeerAddress, network: &Arc<dyn PeerNetwork>) -> Arc<ControlLink> {
+        let address = Arc::new(address.clone());
+        let new = || {
+            Arc::new(ControlLink {
+                address: address.clone().into(),
+                network: network.clone(),
+                connection: Arc::default(),
+            })
+        };
+        let link = self.lock().entry(address.member.0).or_insert_with(new).clone();
+        link.address.store(address);
+        link
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<ControlLink>>> {
@@ -40,7 +50,7 @@ impl ControlLinks {
 
 /// A shared connection for small requests.
 pub struct ControlLink {
-    peer_address: CurrentPeerAddress,
+    address: ArcSwap<PeerAddress>,
     network: Arc<dyn PeerNetwork>,
     connection: Arc<tokio::sync::Mutex<LinkState>>,
 }
@@ -68,15 +78,6 @@ enum LinkStatus {
 }
 
 impl ControlLink {
-    /// Creates a link that connects on first use.
-    pub fn new(peer_address: CurrentPeerAddress, network: Arc<dyn PeerNetwork>) -> Self {
-        Self {
-            peer_address,
-            network,
-            connection: Arc::default(),
-        }
-    }
-
     /// Sends a request and waits for its response. The caller sets the timeout.
     pub async fn send(&self, request: RequestKind) -> Result<ResponseKind, RpcError> {
         let (open, number) = self.connected().await?;
@@ -117,7 +118,7 @@ impl ControlLink {
         let (connection, network, address) = (
             self.connection.clone(),
             self.network.clone(),
-            self.peer_address.now(),
+            PeerAddress::clone(&self.address.load()),
         );
         let dialled = tokio::spawn(async move {
             let mut connection = connection.lock().await;

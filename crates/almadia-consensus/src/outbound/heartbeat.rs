@@ -1,7 +1,7 @@
 //! Sends heartbeats without waiting for the previous response, and counts late responses.
 //!
-//! openraft sends one heartbeat at a time and waits one interval for the response, so on a slower link every heartbeat
-//! would time out. Instead, each heartbeat runs in its own task, and success is reported to openraft if any response
+//! openraft sends one heartbeat at a time, so its leader would lose its majority whenever two round trips take longer
+//! than the lease. Instead, each heartbeat runs in its own task, and success is reported to openraft if any response
 //! arrived within one lease duration. openraft's acknowledgement times are therefore optimistic, and decide only
 //! whether the leader accepts writes and keeps sending heartbeats. The leader lease uses the actual send times in
 //! [`PeerContacts`](crate::liveness::PeerContacts).
@@ -14,7 +14,7 @@ use crate::wire::control::{RequestKind, ResponseKind, WireHeartbeat, WireHeartbe
 use almadia_command::planted::Mutant;
 use almadia_command::{ClusterVersion, MemberId, Term};
 use openraft::network::RPCTypes;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -26,7 +26,7 @@ pub(super) async fn send(
     client: &PeerClient,
     batch: AppendEntriesRequest<TypeConfig>,
     interval: Duration,
-) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+) -> Result<AppendResult<TypeConfig>, RpcError> {
     assert!(batch.entries.is_empty(), "a heartbeat carries no entries");
     let (peer, liveness) = (client.requests.target, &client.requests.liveness);
     client
@@ -54,13 +54,16 @@ pub(super) async fn send(
     let exchange = tokio::spawn(exchange(client.requests.clone(), heartbeat, interval * intervals));
     let outcome = timeout(interval, exchange).await;
     if let Some(higher) = liveness.contacts.higher_vote(peer, &batch.vote) {
-        return Ok(Err(StreamAppendError::HigherVote(higher)));
+        return Ok(Err(AppendError::HigherVote(higher)));
     }
     match outcome {
         Ok(Ok(response)) => match (response?.conflict, batch.prev_log_id) {
             (true, Some(at)) => {
                 liveness.rollbacks.record_conflict(MemberId(peer), term, at);
-                Ok(Err(StreamAppendError::Conflict(at)))
+                Ok(Err(AppendError::Conflict {
+                    log_id: at,
+                    hint: None,
+                }))
             }
             (_, matching) => Ok(Ok(matching)),
         },

@@ -3,7 +3,6 @@
 //! Each peer has a control link for votes and heartbeats, another for reads, an append stream and, on demand, a
 //! snapshot stream. An unreachable peer is reported as an error, never as a vote response.
 
-mod address;
 mod append;
 mod client;
 mod commit_delay;
@@ -13,10 +12,9 @@ mod heartbeat;
 mod snapshot;
 
 pub use client::PeerClient;
-pub use control::{ControlLink, ControlLinks};
+pub use control::ControlLinks;
 pub use snapshot::{OutboundSnapshotSource, send as send_snapshot};
 
-use self::address::CurrentPeerAddress;
 use self::append::AppendStream;
 use self::client::ControlClient;
 use self::error::{RpcError, network_error};
@@ -24,7 +22,7 @@ use crate::leader_lease::SentLeaderState;
 use crate::liveness::{LeaderLossCause, Liveness};
 use crate::metrics::RaftMetrics;
 use crate::network::{Lane, PeerAddress, PeerNetwork};
-use crate::raft::{MetricsReceiver, RaftVote, TypeConfig, to_position};
+use crate::raft::{RaftVote, TypeConfig, to_position};
 use crate::settings::VOTE_TIMEOUT;
 use crate::state_machine::SnapshotData;
 use crate::wire::control::{RequestKind, ResponseKind, WireTransfer, WireVoteRequest};
@@ -44,7 +42,7 @@ use openraft::raft::{
 };
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -53,7 +51,6 @@ pub struct PeerClientFactory {
     own: MemberId,
     network: Arc<dyn PeerNetwork>,
     state: OutboundSnapshotSource,
-    running: Arc<OnceLock<MetricsReceiver>>,
     announced: SentLeaderState,
     metrics: Arc<RaftMetrics>,
     liveness: Arc<Liveness>,
@@ -67,7 +64,6 @@ impl PeerClientFactory {
         own: MemberId,
         network: Arc<dyn PeerNetwork>,
         state: OutboundSnapshotSource,
-        running: Arc<OnceLock<MetricsReceiver>>,
         announced: SentLeaderState,
         metrics: Arc<RaftMetrics>,
         liveness: Arc<Liveness>,
@@ -76,7 +72,6 @@ impl PeerClientFactory {
             own,
             network,
             state,
-            running,
             announced,
             metrics,
             liveness,
@@ -97,13 +92,8 @@ impl PeerClientFactory {
             name: info.name.clone(),
             urls: info.peer_urls.clone(),
         };
-        let peer_address = CurrentPeerAddress {
-            known: address,
-            running: self.running.clone(),
-        };
-        let new_link = || ControlLink::new(peer_address.clone(), self.network.clone());
-        let control = self.links.get_or_insert(target, new_link);
-        self.read_links.get_or_insert(target, new_link);
+        let control = self.links.update(&address, &self.network);
+        self.read_links.update(&address, &self.network);
         PeerClient {
             requests: ControlClient {
                 own: self.own,
@@ -112,7 +102,7 @@ impl PeerClientFactory {
                 peer_metrics: self.metrics.peer(MemberId(target)),
                 liveness: self.liveness.clone(),
             },
-            peer_address,
+            address,
             network: self.network.clone(),
             state: self.state.clone(),
             announced: self.announced.clone(),
@@ -202,13 +192,7 @@ impl NetVote<TypeConfig> for PeerClient {
         // A pre-vote waits for no disk, and an old one would not prove that there still is no leader.
         let limit = 2 * (liveness.lease + liveness.round_trip());
         let wire = RequestKind::PreVote(to_wire(&request));
-        let mut response = self.requests.request_vote(wire, limit).await?;
-        // Report only a later term. openraft 0.10.0-alpha.37 would also cancel the round for a committed vote of the
-        // current term.
-        if response.vote.leader_id.term < request.vote.leader_id.term {
-            response.vote.committed = false;
-        }
-        Ok(response)
+        self.requests.request_vote(wire, limit).await
     }
 }
 
@@ -216,7 +200,7 @@ fn to_wire(request: &VoteRequest<TypeConfig>) -> WireVoteRequest {
     WireVoteRequest {
         vote: (&request.vote).into(),
         last: request.last_log_id.as_ref().into(),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 

@@ -59,7 +59,8 @@ async fn resent_command_is_proposed_again_if_leader_rejects_it() {
     running.sort_by_key(|id| *id != first_leader);
     world.crash(running.pop().unwrap()).await;
     let mut rejected_count = 0;
-    for outage_ms in (1300..1400).step_by(10) {
+    // A leader without a majority is silent from 1.2 to 2.4 s. An outage that ends then causes an election.
+    for outage_ms in (2500..3000).step_by(25) {
         let leader = world.leader().await;
         let member = world.member(*running.iter().find(|id| **id != leader).unwrap());
         let before = member.propose(put("k", "v")).await.unwrap();

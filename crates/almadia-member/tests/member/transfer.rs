@@ -40,14 +40,14 @@ async fn removing_the_transferee_does_not_block_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_steps_down_at_the_deadline_if_no_voter_can_campaign() {
+async fn undelivered_transfer_ends_with_an_election() {
     let world = TestCluster::new(2);
     world.start_all().await;
     let leader = world.member(world.leader().await);
     let term = leader.propose(put("k", "v")).await.unwrap().term;
     world.isolate(leader.id(), true);
     leader.resign().await;
-    assert!(!leader.status().is_leader);
+    assert!(leader.is_transferring_leadership() && !leader.has_leader());
     world.isolate(leader.id(), false);
     assert!(leader.propose(put("k", "w")).await.unwrap().term > term);
 }
