@@ -91,7 +91,7 @@ suite() { CARGO_TARGET_DIR=$cache-interop with_etcd "scripts/interop/$1.sh"; }
 simulate() { cargo sim --seconds 320 --jobs 2 --twice-every 19 --seeds "$@"; }
 
 # more_seeds FIRST: the fixed seeds run in parts that fit into the rotation.
-more_seeds() { simulate 80 --from "$1" --at-least-hours 7 --at-least-operations 340000 --at-least-at-once 5 --every-fault; }
+more_seeds() { simulate 80 --from "$1" --at-least-hours 7 --at-least-operations 340000 --at-least-demanded 20 --at-least-at-once 5 --every-fault; }
 
 # fuzz SECONDS, soak SECONDS: for each target.
 fuzz() {
