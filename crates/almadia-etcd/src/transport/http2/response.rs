@@ -15,7 +15,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Instant;
 use tonic::body::Body;
 use tonic::codegen::http::header::{CONTENT_LENGTH, DATE};
-use tonic::codegen::http::{HeaderName, Request, Response};
+use tonic::codegen::http::{HeaderName, Method, Request, Response};
 
 /// The sending side of a stream, which counts as open until this is dropped.
 pub(super) struct Responder {
@@ -24,6 +24,7 @@ pub(super) struct Responder {
     accepted_at: Instant,
     has_deadline: bool,
     is_grpc: bool,
+    is_head: bool,
 }
 
 impl Responder {
@@ -45,6 +46,7 @@ impl Responder {
                 .headers()
                 .contains_key(const { HeaderName::from_static("grpc-timeout") }),
             is_grpc: is_grpc(request),
+            is_head: request.method() == Method::HEAD,
         };
         let cancelled = responder.poll_cancelled(&mut Context::from_waker(Waker::noop()));
         cancelled.is_pending().then_some(responder)
@@ -88,7 +90,7 @@ impl Responder {
         response: Response<Body>,
     ) -> Result<Option<(SendStream<Bytes>, Body)>, h2::Error> {
         let (mut head, body) = response.into_parts();
-        let is_complete = body.is_end_stream();
+        let is_complete = self.is_head || body.is_end_stream();
         if !self.is_grpc {
             let date = chrono::Utc::now().format("%a, %d %b %Y %H:%M:%S GMT").to_string();
             head.headers

@@ -560,3 +560,15 @@ async fn oversized_headers_are_rejected() {
     assert_eq!(metric(&server, "almadia_late_messages_total").await, 0.0);
     server.must_put("k", "v").await;
 }
+
+#[tokio::test]
+async fn http2_response_to_head_has_no_body() {
+    let server = TestServer::new().await;
+    let mut wire = RawHttp2Connection::settled(server.address).await;
+    // HPACK for the method, the scheme http, the path and the authority.
+    let block = b"\x02\x04HEAD\x86\x04\x07/health\x01\x01a";
+    wire.say(&frame(HEADERS, END_HEADERS | END_STREAM, 1, block))
+        .await;
+    let response = wire.hear_kind(HEADERS).await.unwrap();
+    assert_eq!(response.flags & END_STREAM, END_STREAM);
+}
