@@ -14,6 +14,9 @@ use tokio::time::{MissedTickBehavior, interval};
 /// Interval between checks, which is much longer than an election.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// A check that is later than this follows a pause of the process.
+const TICK_DELAY_MAX: Duration = Duration::from_millis(250);
+
 /// Checks for a removal until the member stops.
 pub async fn watch_for_removal(member: Member, bootstrap: BootstrapService) {
     let checks = async {
@@ -21,11 +24,12 @@ pub async fn watch_for_removal(member: Member, bootstrap: BootstrapService) {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut was_alone, mut logged) = (false, None);
         loop {
-            ticks.tick().await;
+            // A process that has just been resumed has not read its leader's heartbeats yet.
+            let was_paused = ticks.tick().await.elapsed() > TICK_DELAY_MAX;
             // Require a confirmed leader: a member that restarts alone still assumes the leader from its last vote.
             let is_alone = !member.has_leader();
             if is_alone && was_alone {
-                if !crate::health::waits_for_disk(&member.health()) {
+                if !was_paused && !crate::health::waits_for_disk(&member.health()) {
                     logged = log_position(&member, logged);
                 }
                 bootstrap.show_itself().await;
