@@ -3,10 +3,12 @@
 //! A wake-up costs far more than the check that follows it. Periodic timers are therefore aligned, and openraft's ticks
 //! are disabled in a single-member cluster.
 
+use crate::leader_state::RaftStatus;
 use crate::state_machine::Raft;
 use almadia_command::MemberId;
 use openraft::async_runtime::WatchReceiver;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
 /// Aligns periodic timers to a common origin.
@@ -39,16 +41,20 @@ impl Ticker {
 }
 
 /// Disables openraft's ticks while the leader is the only member, because they only drive heartbeats.
-pub(crate) async fn pause_ticks_while_alone(raft: Raft, own: MemberId) {
-    let mut metrics = raft.server_metrics();
+pub(crate) async fn pause_ticks_while_alone(
+    raft: Raft,
+    own: MemberId,
+    mut status: watch::Receiver<RaftStatus>,
+) {
+    let metrics = raft.server_metrics();
     loop {
         let leads_alone = {
-            let metrics = metrics.borrow_and_update();
+            let metrics = metrics.borrow_watched();
             let members = metrics.membership_config.nodes().map(|(id, _)| *id);
             metrics.state.is_leader() && members.eq([own.0])
         };
         raft.runtime_config().tick(!leads_alone);
-        if metrics.changed().await.is_err() {
+        if status.changed().await.is_err() {
             return;
         }
     }

@@ -1,7 +1,9 @@
 //! Publishes this member's role, term and leader.
 //!
 //! There are two channels. Requests that wait on the current leader give up when [`LeaderState`] changes, so it changes
-//! only with the term or the leader. [`RaftStatus`] adds the role and the membership, and is for monitoring only.
+//! only with the term or the leader. [`RaftStatus`] adds the role and the membership.
+//!
+//! Other tasks should wait on these channels: openraft's server metrics change with every message from the leader.
 
 use crate::metrics::RaftMetrics;
 use crate::raft::{TypeConfig, to_position};

@@ -151,7 +151,8 @@ impl Consensus {
             let handle = &consensus.handle;
             tokio::spawn(clock_sync::run(handle.clone(), consensus.ticker));
             tokio::spawn(consensus.versions.clone().run());
-            tokio::spawn(idle::pause_ticks_while_alone(handle.raft.clone(), handle.own));
+            let (raft, status) = (handle.raft.clone(), consensus.raft_status.clone());
+            tokio::spawn(idle::pause_ticks_while_alone(raft, handle.own, status));
             Ok(consensus)
         })
     }
@@ -470,9 +471,9 @@ impl Consensus {
 
     /// Waits until consensus stops, through [`Consensus::shutdown`] or an error, and returns the reason.
     pub async fn ended(&self) -> ConsensusStopped {
-        // The server metrics change less often than the full metrics, and their channel also closes when openraft stops.
-        let mut server_metrics = self.handle.raft.server_metrics();
-        while server_metrics.changed().await.is_ok() {}
+        // This channel closes when openraft stops.
+        let mut status = self.raft_status.clone();
+        while status.changed().await.is_ok() {}
         match &self.handle.raft.metrics().borrow_watched().running_state {
             Err(error) => ended(error),
             Ok(()) => ended("the member is shutting down"),

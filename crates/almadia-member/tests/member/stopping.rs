@@ -156,3 +156,29 @@ async fn read_waiting_for_recovery_fails_on_stop() {
     let answer = waits.await.unwrap();
     assert!(matches!(answer, Err(ReadError::Stopped)), "{answer:?}");
 }
+
+/// The main thread and several tasks wait like this, so each wake-up slows down every write.
+#[tokio::test(start_paused = true)]
+async fn writes_do_not_wake_a_task_that_waits_for_the_stop() {
+    let world = TestCluster::new(3);
+    world.start_all().await;
+    let leader = world.member(world.leader().await);
+    let follower = world.member(others(&world, leader.id())[0]);
+    sleep(Duration::from_secs(3)).await;
+    let waiting = follower.clone();
+    let polls = tokio::spawn(async move {
+        let (mut ended, mut polls) = (std::pin::pin!(waiting.ended()), 0);
+        std::future::poll_fn(|context| {
+            polls += 1;
+            ended.as_mut().poll(context).map(|_| polls)
+        })
+        .await
+    });
+    for _ in 0..20 {
+        leader.propose(put("k", "v")).await.unwrap();
+        sleep(Duration::from_millis(10)).await;
+    }
+    follower.abandon().await;
+    let polls = polls.await.unwrap();
+    assert!(polls <= 3, "{polls} polls");
+}
