@@ -239,11 +239,15 @@ impl Bucket {
     /// Downloads an object to an anonymous temporary file, which is removed even if the process crashes.
     pub(crate) async fn download_unnamed(
         &self,
-        name: &str,
+        name: Option<&str>,
         directory: &Path,
     ) -> Result<Option<File>, CommandError> {
+        let key = name.map_or(self.folder.clone(), |name| self.key(name));
+        if key.filename().is_none() {
+            return Ok(None);
+        }
         let mut file = tempfile::tempfile_in(directory).map_err(cannot_use(directory))?;
-        let Some(object) = self.if_found(self.store.get(&self.key(name)).await)? else {
+        let Some(object) = self.if_found(self.store.get(&key).await)? else {
             return Ok(None);
         };
         self.copy(object, &mut file, directory).await?;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, BufReader, Read, Seek, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -13,6 +13,7 @@ use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
 use almadia_client::error::CommandError;
 use bytes::Bytes;
 
+use crate::archive::ReadError;
 use crate::cannot_use;
 
 /// The file name suffix of encrypted files.
@@ -239,11 +240,32 @@ impl Identities {
         })
     }
 
+    /// Like [`Self::decrypt_file`], but the copy has no name.
+    pub(crate) fn plain(&self, mut file: File, scratch: &Path) -> Result<File, ReadError> {
+        file.rewind().map_err(ReadError::damaged)?;
+        if !is_encrypted(&file) {
+            return Ok(file);
+        }
+        let mut plain = self.decrypt(BufReader::new(file))?;
+        let mut copy = tempfile::tempfile_in(scratch).map_err(cannot_use(scratch))?;
+        match io::copy(&mut plain, &mut copy).and_then(|_| copy.rewind()) {
+            Ok(()) => Ok(copy),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+                ) =>
+            {
+                Err(format!("the encrypted file is truncated or modified: {error}").into())
+            }
+            Err(error) => Err(cannot_use(scratch)(error).into()),
+        }
+    }
+
     /// Decrypts a file into `scratch` and returns the copy. An unencrypted file is returned unchanged.
     pub fn decrypt_file(&self, path: PathBuf, scratch: &Path) -> Result<PathBuf, CommandError> {
         let file = File::open(&path).map_err(cannot_use(&path))?;
-        let mut magic = [0; MAGIC.len()];
-        if file.read_exact_at(&mut magic, 0).is_err() || magic != MAGIC {
+        if !is_encrypted(&file) {
             return Ok(path);
         }
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -292,6 +314,11 @@ fn parse_recipient(text: &str) -> Option<Recipient> {
         .or_else(|| parse::<age::pq::Recipient>(text))
         .or_else(|| parse::<age::tag::Recipient>(text))
         .or_else(|| parse::<age::tagpq::Recipient>(text))
+}
+
+fn is_encrypted(file: &File) -> bool {
+    let mut magic = [0; MAGIC.len()];
+    file.read_exact_at(&mut magic, 0).is_ok() && magic == MAGIC
 }
 
 fn is_private_key(text: &str) -> bool {

@@ -3,6 +3,7 @@
 //! `almadia-backup` writes archives and restores from them, and `almadia-undo` reads history from them.
 
 pub mod archive;
+mod backup_file;
 mod bucket;
 pub mod encryption;
 pub mod key_range;

@@ -164,7 +164,7 @@ impl BackupLocation {
     ) -> Result<Option<fs::File>, CommandError> {
         match self {
             Self::Directory(path) => if_found(fs::File::open(path.join(name)), &path.join(name)),
-            Self::Bucket(bucket) => bucket.download_unnamed(name, scratch).await,
+            Self::Bucket(bucket) => bucket.download_unnamed(Some(name), scratch).await,
         }
     }
 

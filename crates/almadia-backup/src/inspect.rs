@@ -70,10 +70,11 @@ pub(crate) async fn verify(
         report
     };
     let intervals = archive.intervals();
-    let text = format!(
-        "{}{archive}: all {count} objects of the archive are intact\n",
-        intervals_table(&intervals)
-    );
+    let verdict = match warnings.is_empty() {
+        true => format!("all {count} objects of the archive are intact"),
+        false => format!("{count} objects of the archive are readable, but others are missing"),
+    };
+    let text = format!("{}{archive}: {verdict}\n", intervals_table(&intervals));
     report.text.extend(text.bytes());
     let intervals = Vec::from_iter(intervals.iter().map(interval_json));
     report.json["archive"] = json!({ "objects": count, "intervals": intervals, "warnings": warnings });
@@ -103,6 +104,7 @@ fn intervals_table(intervals: &[RestorableInterval]) -> String {
         };
         let notes = change
             .into_iter()
+            .chain(first.timeline.is_etcd().then_some("etcd (times of arrival)"))
             .chain(first.timeline.is_encrypted.then_some("encrypted"));
         vec![
             first.timeline.number.to_string(),

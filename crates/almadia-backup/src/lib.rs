@@ -44,7 +44,8 @@ Examples:
   almadia backup follow s3://backups/almadia --keep-for 7d
   almadia backup verify s3://backups/almadia
   almadia backup restore s3://backups/almadia --data-dir new.almadia
-  almadia backup restore s3://backups/almadia --data-dir new.almadia --to-time 2026-03-01T09:30:00Z")]
+  almadia backup restore s3://backups/almadia --data-dir new.almadia --to-time 2026-03-01T09:30:00Z
+  almadia backup restore s3://backups/almadia --etcd-snapshot for-etcdutl.db")]
 pub struct BackupArguments {
     #[command(subcommand)]
     command: Command,
@@ -68,7 +69,7 @@ enum Command {
         #[command(flatten)]
         recipients: RecipientArguments,
     },
-    /// Archive every change continuously, so that any point in time can be restored.
+    /// Archive every change of Almadia or etcd continuously, so that any point in time can be restored.
     Follow(Box<follow::FollowArguments>),
     /// List the backups in a location and the restorable intervals of its archive, oldest first.
     List {
@@ -180,7 +181,10 @@ async fn report(cluster: &Cluster, task: BackupJobKind, has_failed: bool) {
     let sent = cluster.call(RetryPolicy::Freely, |channel| async move {
         AdminClient::new(channel).report_backup(result).await
     });
-    if let Err(error) = sent.await {
+    // etcd has no backup metrics.
+    if let Err(error) = sent.await
+        && !error.is_refused(tonic::Code::Unimplemented)
+    {
         tell_line(&format!(
             "almadia: failed to report the result to the cluster, so its backup metrics are not updated: {error}"
         ));

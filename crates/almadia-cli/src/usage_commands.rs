@@ -30,6 +30,12 @@ pub fn run(
 ) -> Result<u8, CommandError> {
     Foreground::new()?.block_on(async {
         let output = global.print_as()?;
+        if let UsageCommand::Du(arguments) = command
+            && let Some(from) = &arguments.from
+        {
+            let report = almadia_undo::snapshot_usage(arguments, from).await?;
+            return report.print(output).map(|()| report.exit_code);
+        }
         let cluster = Cluster::new(global)?.with_login(login()?);
         let report = match command {
             UsageCommand::Du(arguments) => du::run(arguments, &cluster).await?,

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
 
 use almadia_proto::almadia_v1::usage_client::UsageClient;
 use almadia_proto::almadia_v1::{DiskUsageRequest, DiskUsageResponse, PrefixUsage};
@@ -24,6 +25,7 @@ requires the root role.
 Examples:
   almadia du
   almadia du /registry/ --depth 2
+  almadia du /registry/ --from last-night.db
   almadia du --separator : -o json")]
 pub struct DuArguments {
     /// Count only the keys that begin with this prefix.
@@ -37,9 +39,16 @@ pub struct DuArguments {
     /// Maximum number of prefixes to show, the largest first (at most 100000).
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub limit: u32,
+    /// Read this snapshot file of Almadia or etcd, or the newest backup in this directory or s3://BUCKET/FOLDER,
+    /// instead of a running cluster.
+    #[arg(long, value_name = "LOCATION")]
+    pub from: Option<PathBuf>,
+    /// Decrypt the snapshot with the age private keys in this file. May be repeated.
+    #[arg(long, value_name = "FILE", requires = "from")]
+    pub identity: Vec<PathBuf>,
 }
 
-/// Runs the command.
+/// Runs the command on a cluster. The caller handles `--from`.
 pub async fn run(arguments: &DuArguments, cluster: &Cluster) -> Result<Report, CommandError> {
     let request = message!(DiskUsageRequest {
         prefix: arguments.prefix.clone().unwrap_or_default().into_vec().into(),
@@ -62,7 +71,8 @@ fn separator(text: &str) -> Result<u8, &'static str> {
     }
 }
 
-fn render(response: &DiskUsageResponse) -> Report {
+/// Formats the usage.
+pub fn render(response: &DiskUsageResponse) -> Report {
     let total = response.total.clone().unwrap_or_default();
     let row = |usage: &PrefixUsage, label: String| {
         vec![

@@ -134,7 +134,7 @@ impl CommandError {
     }
 
     /// Whether the cluster rejected the request with this code.
-    pub(crate) fn is_refused(&self, with: tonic::Code) -> bool {
+    pub fn is_refused(&self, with: tonic::Code) -> bool {
         matches!(self, Self::Refused { code, .. } if *code == with)
     }
 

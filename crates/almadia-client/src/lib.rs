@@ -21,6 +21,7 @@ pub mod elect;
 pub mod endpoint;
 pub mod error;
 pub mod error_class;
+pub mod etcd_history;
 pub mod etcdctl;
 pub mod etcdutl;
 pub mod fan_out;

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, Take};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -23,6 +24,7 @@ const SECTOR_BYTES: u64 = 512;
 
 /// The read buffer size, which also limits the values that unpacking keeps in memory.
 const BUFFER_BYTES: usize = 8 << 20;
+pub(crate) const WRONG_DIGEST: &str = "SHA-256 does not match: the file was truncated or modified after it was saved; use another copy of the snapshot";
 
 /// A snapshot file that is open for reading.
 #[non_exhaustive]
@@ -37,6 +39,16 @@ pub struct SnapshotFile {
 enum SnapshotContent {
     Almadia(Archive<Take<File>>),
     Etcd(EtcdSnapshot<File>, ForeignState),
+}
+
+/// What the length and the first bytes of a file reveal.
+#[derive(Clone, Copy)]
+pub(crate) struct FileShape {
+    /// The length without the SHA-256.
+    pub bytes: u64,
+    pub is_etcd: bool,
+    /// Only the database in etcd's data directory has no SHA-256.
+    pub has_digest: bool,
 }
 
 /// An error from opening a snapshot file.
@@ -100,22 +112,16 @@ impl SnapshotFile {
         }
         let (temporary, beside) = (std::env::temp_dir(), path.with_file_name("."));
         let file = File::open(path).map_err(cannot)?;
-        let mut file = unpacked(file, &[scratch, &temporary, &beside]).map_err(|why| unusable(&why))?;
-        let len = file.metadata().map_err(cannot)?.len();
-        let bytes = if len.is_multiple_of(SECTOR_BYTES) {
-            len
-        } else {
-            len.saturating_sub(DIGEST_BYTES)
-        };
-        file.rewind().map_err(cannot)?;
-        let is_etcd = is_bbolt(BufReader::new(&file).fill_buf().map_err(cannot)?);
-        // Only the database in etcd's data directory has none.
-        let has_digest = checks_digest && (bytes < len || !is_etcd);
-        let digest = has_digest
+        let file = unpacked(file, &[scratch, &temporary, &beside]).map_err(|why| unusable(&why))?;
+        let FileShape {
+            bytes,
+            is_etcd,
+            has_digest,
+        } = FileShape::of(&file).map_err(cannot)?;
+        let digest = (checks_digest && has_digest)
             .then(|| matching_digest(&file, bytes))
             .transpose()
             .map_err(cannot)?;
-        file.rewind().map_err(cannot)?;
         let content = if is_etcd {
             let (snapshot, state) = EtcdSnapshot::open(file).map_err(|error| unusable(&error))?;
             SnapshotContent::Etcd(snapshot, state)
@@ -123,10 +129,8 @@ impl SnapshotFile {
             SnapshotContent::Almadia(Archive::open(file.take(bytes)).map_err(|error| unusable(&error))?)
         };
         // After the content's own errors, which say more.
-        let wrong = "SHA-256 does not match: the file was truncated or modified after it was saved; use another copy of \
-         the snapshot";
         let digest = digest
-            .map(|digest| digest.ok_or_else(|| unusable(&wrong)))
+            .map(|digest| digest.ok_or_else(|| unusable(&WRONG_DIGEST)))
             .transpose()?;
         Ok(Self {
             bytes,
@@ -214,22 +218,45 @@ impl SnapshotFile {
     }
 }
 
+impl FileShape {
+    /// Examines a file, and rewinds it.
+    pub(crate) fn of(mut file: &File) -> io::Result<Self> {
+        let len = file.metadata()?.len();
+        let bytes = if len.is_multiple_of(SECTOR_BYTES) {
+            len
+        } else {
+            len.saturating_sub(DIGEST_BYTES)
+        };
+        file.rewind()?;
+        let is_etcd = is_bbolt(BufReader::new(file).fill_buf()?);
+        file.rewind()?;
+        Ok(Self {
+            bytes,
+            is_etcd,
+            has_digest: bytes < len || !is_etcd,
+        })
+    }
+}
+
 /// Raises the open file limit, because each segment needs a descriptor. A failure surfaces when a segment is opened.
 pub fn raise_open_files_limit() {
     let _ = almadia_disk::raise_open_files_limit();
 }
 
 /// Returns the SHA-256 of the first `bytes` bytes if it matches the file's trailing digest.
-fn matching_digest(mut file: &File, bytes: u64) -> io::Result<Option<String>> {
-    file.rewind()?;
-    let mut content = BufReader::with_capacity(BUFFER_BYTES, file.take(bytes));
-    let (mut sum, mut wanted) = (Context::new(&SHA256), Vec::new());
-    while !content.fill_buf()?.is_empty() {
-        sum.update(content.buffer());
-        content.consume(content.buffer().len());
+/// It leaves the file's position alone, so another thread can read meanwhile.
+pub(crate) fn matching_digest(file: &File, bytes: u64) -> io::Result<Option<String>> {
+    if file.metadata()?.len() < bytes + DIGEST_BYTES {
+        return Ok(None);
     }
-    content.get_mut().set_limit(DIGEST_BYTES);
-    content.read_to_end(&mut wanted)?;
+    let (mut sum, mut buffer) = (Context::new(&SHA256), vec![0; BUFFER_BYTES]);
+    for offset in (0..bytes).step_by(BUFFER_BYTES) {
+        let piece = &mut buffer[..(bytes - offset).min(BUFFER_BYTES as u64) as usize];
+        file.read_exact_at(piece, offset)?;
+        sum.update(piece);
+    }
+    let mut wanted = [0; DIGEST_BYTES as usize];
+    file.read_exact_at(&mut wanted, bytes)?;
     Ok((sum.finish().as_ref() == wanted).then(|| wanted.iter().map(|byte| format!("{byte:02x}")).collect()))
 }
 

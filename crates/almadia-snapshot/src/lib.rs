@@ -7,5 +7,7 @@ pub mod etcd;
 pub mod etcd_directory;
 mod file;
 mod packing;
+mod reader;
 
 pub use file::{FileError, SnapshotFile, UnpackProgress, raise_open_files_limit, short_digest};
+pub use reader::SnapshotReader;

@@ -44,11 +44,11 @@ const SERVER: &[Row] = &[
 const TOOLS: &[Row] = &[
     ("client", "command disk metrics pacing store identity data-dir net proto snapshot"),
     ("kube", ""),
-    ("archive", "command disk store proto client"),
-    ("undo", "proto client kube archive"),
-    ("backup", "command disk metrics pacing store identity proto client archive undo"),
+    ("archive", "command disk store proto snapshot client"),
+    ("undo", "store proto snapshot client kube archive"),
+    ("backup", "command disk metrics pacing store identity proto snapshot client archive undo"),
     ("testbed", "proto client"),
-    ("cli", "client testbed"),
+    ("cli", "client undo testbed"),
     ("bench", "net proto client testbed"),
 ];
 

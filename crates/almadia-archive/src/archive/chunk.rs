@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::Archive;
 use super::format::{BlockDescriptor, ChangeQuery, ChunkContent, ChunkIndex, PRELUDE_BYTES};
-use super::name::Chunk;
+use super::name::{Chunk, Snapshot};
 use super::object::{ObjectReader, ReadError};
 
 /// Maximum gap between blocks that are fetched in one request.
@@ -50,6 +50,11 @@ impl<'a> ChunkReader<'a> {
     /// Whether the job was still waiting for a snapshot when it stored the chunk.
     pub(super) fn awaits_snapshot(&self) -> bool {
         self.index.awaits_snapshot
+    }
+
+    /// The timeline's first snapshot, if the job that stored the chunk had no retention.
+    pub(super) fn first_snapshot(&self) -> Option<Snapshot> {
+        Snapshot::parse(&self.index.first_snapshot, 0)
     }
 
     /// The uncompressed size of the blocks that the query needs.

@@ -15,6 +15,8 @@ use bytes::{Buf, Bytes};
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint};
 
+use super::name::Snapshot;
+
 const MAGIC: &[u8; 8] = b"ALMA-chg";
 const FORMAT_VERSION: u32 = 1;
 
@@ -86,6 +88,10 @@ pub(super) struct ChunkIndex {
     /// lost one.
     #[prost(bool, tag = "4")]
     pub awaits_snapshot: bool,
+    /// The name of the timeline's first snapshot, if the job had no retention. Distinguishes a lost snapshot from an
+    /// expired one.
+    #[prost(string, tag = "5")]
+    pub first_snapshot: String,
 }
 
 /// The index entry of one block. Blocks are stored contiguously.
@@ -206,6 +212,32 @@ pub fn encode(
     awaits_snapshot: bool,
     records: &[EncodedRecords],
 ) -> Vec<Bytes> {
+    encode_with(
+        ChunkIndex {
+            awaits_snapshot,
+            ..ChunkIndex::new(name, excluded)
+        },
+        records,
+    )
+}
+
+/// Encodes a chunk of a job without a retention, which records that `first_snapshot` must still exist.
+pub fn encode_permanent_chunk(
+    name: &str,
+    excluded: &[Bytes],
+    first_snapshot: &Snapshot,
+    records: &[EncodedRecords],
+) -> Vec<Bytes> {
+    encode_with(
+        ChunkIndex {
+            first_snapshot: first_snapshot.name(),
+            ..ChunkIndex::new(name, excluded)
+        },
+        records,
+    )
+}
+
+fn encode_with(mut index: ChunkIndex, records: &[EncodedRecords]) -> Vec<Bytes> {
     let mut sorted = Vec::with_capacity(records.iter().map(|records| records.count).sum());
     for records in records {
         let mut rest = &records.bytes[..];
@@ -213,12 +245,6 @@ pub fn encode(
     }
     // Stable, so the changes of one key stay in order.
     sorted.sort_by_key(|(key, _)| *key);
-    let mut index = ChunkIndex {
-        name: name.to_owned(),
-        excluded: excluded.to_vec(),
-        blocks: Vec::new(),
-        awaits_snapshot,
-    };
     let (mut parts, mut raw, mut first) = (Vec::new(), Vec::new(), 0);
     for (at, (key, body)) in sorted.iter().enumerate() {
         put_field(&mut raw, key);
@@ -247,6 +273,14 @@ pub fn encode(
 }
 
 impl ChunkIndex {
+    fn new(name: &str, excluded: &[Bytes]) -> Self {
+        Self {
+            name: name.to_owned(),
+            excluded: excluded.to_vec(),
+            ..Self::default()
+        }
+    }
+
     /// Parses the first [`PRELUDE_BYTES`] of a chunk and returns the offset at which the index ends.
     pub(super) fn end(prelude: &[u8]) -> Result<u64, String> {
         let fields = prelude.strip_prefix(MAGIC).filter(|fields| fields.len() >= 12);

@@ -59,9 +59,22 @@ impl LeaseRepair {
     pub(super) fn after(tables: &View) -> Self {
         Self {
             sequence: tables.journal().last_sequence(),
-            granted: tables.leases().iter().map(|(id, _)| id.0).collect(),
+            ..Self::with_leases(tables.leases().iter().map(|(id, _)| id.0))
+        }
+    }
+
+    /// Initializes the repair state for a snapshot without a journal.
+    pub(super) fn with_leases(granted: impl Iterator<Item = i64>) -> Self {
+        Self {
+            sequence: 0,
+            granted: granted.collect(),
             orphans: HashMap::new(),
         }
+    }
+
+    /// The leases that have keys, but no known grant.
+    pub(super) fn unknown(&self) -> BTreeSet<i64> {
+        &BTreeSet::from_iter(self.orphans.values().copied()) - &self.granted
     }
 
     pub(super) fn note_revision(&mut self, revision: &RevisionChanges) {
@@ -94,8 +107,7 @@ impl LeaseRepair {
 
     /// Returns synthetic grants for the unknown leases that still have keys at the last revision.
     pub(super) fn finish(mut self, revision: i64) -> Vec<Bytes> {
-        let unknown = &BTreeSet::from_iter(self.orphans.values().copied()) - &self.granted;
-        let grants = unknown.into_iter().map(|id| LeaseGrant {
+        let grants = self.unknown().into_iter().map(|id| LeaseGrant {
             id,
             ttl: ASSUMED_TTL_SECONDS,
         });

@@ -59,7 +59,7 @@ pub struct TimedPosition {
 pub struct HistoryFingerprint {
     /// The revision number. For an event, this is the revision that follows the event.
     pub revision: i64,
-    /// The cluster time of that revision or event.
+    /// The cluster time of that revision or event. For etcd, a salted digest of the revision's changes.
     pub time_ms: u64,
 }
 
@@ -147,9 +147,17 @@ impl Snapshot {
 }
 
 impl Timeline {
+    /// The lineage of every timeline of etcd, which has none. A real lineage is a time, and therefore far larger.
+    pub const ETCD_LINEAGE: u64 = 0xe7cd;
+
+    /// Whether the archived cluster is etcd. Its times are those of arrival, and it has no authors and no events.
+    pub fn is_etcd(self) -> bool {
+        self.lineage == Self::ETCD_LINEAGE
+    }
+
     /// Returns true if the timeline belongs to this cluster, or to one related to it by a restore.
     pub fn is_related(self, cluster_id: u64, lineage: u64) -> bool {
-        self.cluster_id == cluster_id || (lineage != 0 && self.lineage == lineage)
+        self.cluster_id == cluster_id || (lineage != 0 && !self.is_etcd() && self.lineage == lineage)
     }
 
     fn name(self, fields: &str, extension: &str) -> String {

@@ -3,13 +3,15 @@
 //! The store writes the data directory on a dedicated thread, while this task fetches the chunks.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use almadia_client::error::CommandError;
 use almadia_client::snapshot::restore::{self, RestoreArguments};
 use almadia_command::Revision;
+use almadia_disk::Disk;
 use almadia_proto::almadia_v1::RevisionChanges;
-use almadia_store::disk::{self, Options, ReplayTarget, ReplayedChange, StorageError};
-use almadia_store::{PagingBudget, Provenance, Record, View};
+use almadia_store::disk::{Options, ReplayTarget, ReplayedChange, RestoreOverrides, StorageError};
+use almadia_store::{PagingBudget, Provenance, Record, Store, View};
 use bytes::Bytes;
 use prost::Message;
 use serde_json::Value;
@@ -22,7 +24,6 @@ use super::format::ChangeQuery;
 use super::leases::{LeaseRepair, is_placeholder};
 use super::name::Snapshot;
 use super::object::ReadError;
-use super::snapshot::VerifyingReader;
 use super::timelines::RestoreRoute;
 use crate::cannot_use;
 
@@ -42,7 +43,24 @@ pub struct RestoreSummary {
     pub excluded: Vec<Bytes>,
     /// Number of lease events between the snapshot and the restore point that were not archived.
     pub dropped_events: u64,
+    /// For an archive of etcd, the snapshot from which the users, roles and leases are taken.
+    pub etcd_snapshot: Option<RestorePoint>,
+    /// For an archive of etcd, the number of leases that have keys and are not in that snapshot.
+    pub assumed_leases: usize,
 }
+
+/// A restore of one point into one directory.
+pub(super) struct ReplayJob<'a> {
+    pub route: &'a RestoreRoute,
+    pub point: RestorePoint,
+    /// See [`state_name`].
+    pub name: String,
+    pub repair: Option<LeaseRepair>,
+    pub arguments: &'a RestoreArguments,
+}
+
+/// The changes after the snapshot, as the store thread receives them.
+type ReplayedChanges<'a> = &'a mut dyn Iterator<Item = Result<ReplayedChange, &'static str>>;
 
 impl Archive {
     /// Restores into the data directory in `arguments`, which must be in `scratch`. Returns `snapshot restore` JSON.
@@ -57,8 +75,15 @@ impl Archive {
             if directory.exists() {
                 std::fs::remove_dir_all(directory).map_err(cannot_use(directory))?;
             }
-            let (route, restored) = self.plan_restore(point).await?;
-            match self.replay(&route, point, &restored, arguments, scratch).await {
+            let (route, mut restored) = self.plan_restore(point).await?;
+            let outcome = match point.timeline.is_etcd() {
+                true => {
+                    self.replay_etcd(&route, point, &mut restored, arguments, scratch)
+                        .await
+                }
+                false => self.replay(&route, point, &restored, arguments, scratch).await,
+            };
+            match outcome {
                 Ok(json) => Ok((json, restored)),
                 Err(error) => Err(self.abandon(route.base, point, error).await),
             }
@@ -70,10 +95,13 @@ impl Archive {
         &self,
         point: RestorePoint,
     ) -> Result<(RestoreRoute, RestoreSummary), CommandError> {
-        let mut route = self
-            .catalog()
-            .stable_route(point)
-            .ok_or_else(|| self.lost(point))?;
+        let mut route = match point.timeline.is_etcd() {
+            true => self.etcd_route(point)?,
+            false => self
+                .catalog()
+                .stable_route(point)
+                .ok_or_else(|| self.lost(point))?,
+        };
         let mut dropped_events = self.count_dropped_events(&route).await?;
         let shortest = self.route(point)?;
         if dropped_events > 0 && shortest.base.mark.position == point.position() {
@@ -85,6 +113,8 @@ impl Archive {
             RestoreSummary {
                 excluded,
                 dropped_events,
+                etcd_snapshot: None,
+                assumed_leases: 0,
             },
         ))
     }
@@ -112,15 +142,38 @@ impl Archive {
         let snapshot = self.open_snapshot(route.base, scratch).await?;
         let tables = snapshot.tables().map_err(ReadError::damaged)?;
         let repair = (restored.dropped_events > 0).then(|| LeaseRepair::after(&tables));
-        let name = format!(
-            "{} {}",
-            state_name(point, route.base, &tables, restored),
-            arguments.bump_revision
-        );
+        let name = state_name(point, route.base, &tables, restored);
         let target = ReplayTarget::new(Revision(point.revision), restored.excluded.clone());
-        let ((tx, rx), arguments) = (mpsc::channel(1), arguments.clone());
-        let writing = tokio::task::spawn_blocking(move || write(&arguments, &name, snapshot, &target, rx));
-        let sent = self.send_changes(route, point, repair, tx).await;
+        let job = ReplayJob {
+            route,
+            point,
+            name,
+            repair,
+            arguments,
+        };
+        self.run_replay(job, move |disk, beginning, changes| {
+            snapshot
+                .paged(paging())
+                .replay(disk, Options::default(), Some(beginning), &target, changes)
+        })
+        .await
+    }
+
+    /// Runs `unpack` on the store thread, and feeds it the changes of the route.
+    pub(super) async fn run_replay(
+        &self,
+        job: ReplayJob<'_>,
+        unpack: impl FnOnce(&Arc<dyn Disk>, RestoreOverrides, ReplayedChanges<'_>) -> Result<Store, StorageError>
+        + Send
+        + 'static,
+    ) -> Result<Value, ReadError> {
+        let ((tx, rx), arguments) = (mpsc::channel(1), job.arguments.clone());
+        let (name, revision) = (
+            format!("{} {}", job.name, arguments.bump_revision),
+            Revision(job.point.revision),
+        );
+        let writing = tokio::task::spawn_blocking(move || write(&arguments, &name, revision, unpack, rx));
+        let sent = self.send_changes(job.route, job.point, job.repair, tx).await;
         let written = writing.await.map_err(CommandError::failed)?;
         sent.map_err(ReadError::Failed).and(written)
     }
@@ -155,6 +208,10 @@ impl Archive {
         }
         Ok(())
     }
+}
+
+pub(super) fn paging() -> Arc<PagingBudget> {
+    PagingBudget::eager(VALUES_BYTES_MAX)
 }
 
 /// Returns the state name, from which the restored IDs are derived together with the revision and flags. Members
@@ -222,8 +279,8 @@ fn replayed(revision: RevisionChanges) -> Result<ReplayedChange, CommandError> {
 fn write(
     arguments: &RestoreArguments,
     state_name: &str,
-    snapshot: disk::Archive<VerifyingReader>,
-    target: &ReplayTarget,
+    revision: Revision,
+    unpack: impl FnOnce(&Arc<dyn Disk>, RestoreOverrides, ReplayedChanges<'_>) -> Result<Store, StorageError>,
     mut rx: mpsc::Receiver<ReplayBatch>,
 ) -> Result<Value, ReadError> {
     let batches = std::iter::from_fn(|| match rx.blocking_recv() {
@@ -231,15 +288,8 @@ fn write(
         None => Some(vec![Err("the restore was interrupted")]),
     });
     let mut damage = None;
-    let report = restore::run_with(arguments, target.revision, state_name, |disk, beginning| {
-        let snapshot = snapshot.paged(PagingBudget::eager(VALUES_BYTES_MAX));
-        let store = snapshot.replay(
-            disk,
-            Options::default(),
-            Some(beginning),
-            target,
-            batches.flatten(),
-        );
+    let report = restore::run_with(arguments, revision, state_name, |disk, beginning| {
+        let store = unpack(disk, beginning, &mut batches.flatten());
         if let Err(error @ StorageError::Damaged(_)) = &store {
             damage = Some(ReadError::damaged(error));
         }

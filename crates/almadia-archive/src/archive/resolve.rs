@@ -411,6 +411,10 @@ impl CandidatePoint {
     /// Whether both share a history: one was restored from the other's state, or only their settings differ.
     fn is_same_history(&self, other: &Self, target: RestoreTarget) -> bool {
         let (one, two) = (self.point.timeline, other.point.timeline);
+        // Two jobs see one revision of etcd at different times.
+        if one.is_etcd() || two.is_etcd() {
+            return self.interval.meets(&other.interval);
+        }
         if self.written_ms != 0 && other.written_ms != 0 {
             return self.written_ms == other.written_ms;
         }

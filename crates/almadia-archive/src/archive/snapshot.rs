@@ -1,4 +1,4 @@
-//! Streams an archived snapshot without writing its plaintext to disk.
+//! Streams an archived snapshot of Almadia without writing its plaintext to disk.
 
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Take};
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
 use almadia_proto::mvccpb::KeyValue;
-use almadia_store::disk;
+use almadia_store::{Record, disk};
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use prost::Message;
 
@@ -61,15 +61,19 @@ impl Archive {
         query: &ChangeQuery,
         visit: &mut dyn FnMut(KeyValue) -> Result<(), CommandError>,
     ) -> Result<(), ReadError> {
-        for record in self
-            .open_snapshot(route.base, &std::env::temp_dir())
-            .await?
-            .records()
-        {
-            let record = record.map_err(ReadError::damaged)?;
+        let mut visit_record = |record: Record| -> Result<(), ReadError> {
             if query.contains(record.key()) {
                 visit(KeyValue::decode(record.encoded()).map_err(ReadError::damaged)?)?;
             }
+            Ok(())
+        };
+        let scratch = std::env::temp_dir();
+        if route.base.timeline.is_etcd() {
+            let (mut reader, _) = self.open_etcd_snapshot(route.base, &scratch).await?;
+            reader.records()?.try_for_each(|record| visit_record(record?))?;
+        } else {
+            let mut records = self.open_snapshot(route.base, &scratch).await?.records();
+            records.try_for_each(|record| visit_record(record.map_err(ReadError::damaged)?))?;
         }
         for (from, to) in &route.legs {
             let mut changes = self.changes(*from, *to, query);

@@ -128,6 +128,9 @@ impl IntervalTransition {
         match branch.last().map(|before| before.last.timeline) {
             None => Self::First,
             Some(before) if before.lineage != timeline.lineage => Self::OtherCluster,
+            Some(before) if timeline.is_etcd() && before.cluster_id != timeline.cluster_id => {
+                Self::OtherCluster
+            }
             Some(before) if before.cluster_id != timeline.cluster_id => Self::Restore,
             Some(before) if before == timeline => Self::Gap,
             _ if branch.iter().any(|earlier| earlier.meets(next)) => Self::Settings,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use almadia_archive::archive::{EncodedRecords, HistoryFingerprint, TimedPosition, is_placeholder};
+use almadia_archive::archive::{EncodedRecords, HistoryFingerprint, TimedPosition, Timeline, is_placeholder};
 use almadia_client::error::CommandError;
 use almadia_pacing::Backoff;
 use almadia_proto::almadia_v1::{ChangesResponse, EventKind, HistoryPosition};
@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 
 use super::backlog::EventBacklog;
+use super::etcd::EtcdSource;
 use super::monitor::MonitoredOperation;
 use super::source::{SourceError, advance};
 use super::{FollowJob, RETRY_PAUSE, TimelineProgress};
@@ -43,7 +44,7 @@ pub(super) type BatchReceiver = mpsc::UnboundedReceiver<(ChangeBatch, OwnedSemap
 pub(super) struct ChangeFeed<'a> {
     job: &'a FollowJob<'a>,
     progress: &'a TimelineProgress,
-    cluster_id: u64,
+    timeline: Timeline,
     /// The mark up to which all changes have been queued.
     end: TimedPosition,
     witness: HistoryFingerprint,
@@ -59,7 +60,7 @@ impl<'a> ChangeFeed<'a> {
         let feed = Self {
             job,
             progress,
-            cluster_id: head.timeline.cluster_id,
+            timeline: head.timeline,
             end: head.end,
             witness: head.witness,
             tx,
@@ -98,8 +99,11 @@ impl<'a> ChangeFeed<'a> {
         loop {
             self.job
                 .source
-                .check(self.cluster_id, self.end, self.witness)
+                .check(self.timeline, self.end, self.witness)
                 .await?;
+            if let Some(etcd) = self.job.source.etcd(self.timeline) {
+                return self.read_etcd(etcd, follow, stall_max).await;
+            }
             match self.read_stream(follow, stall_max).await {
                 Err(error) if error.has_dropped_events() => self.read_backlog(stall_max).await?,
                 outcome => return outcome,
@@ -107,15 +111,39 @@ impl<'a> ChangeFeed<'a> {
         }
     }
 
+    async fn read_etcd(
+        &mut self,
+        etcd: EtcdSource<'_>,
+        follow: bool,
+        stall_max: Duration,
+    ) -> Result<(), SourceError> {
+        let last = if follow { i64::MAX } else { etcd.revision().await? };
+        let mut stream = etcd.changes(self.end, self.witness).await?;
+        loop {
+            let (response, witness) = stream.next(stall_max).await?;
+            self.send(ChangeBatch {
+                witness,
+                ..ChangeBatch::of(response, self.end, witness)
+            })
+            .await;
+            self.job.monitor.note_success(MonitoredOperation::Read);
+            if witness.revision >= last {
+                return Ok(());
+            }
+        }
+    }
+
     /// Reads the journal and the revisions separately, up to the current revision.
     async fn read_backlog(&mut self, stall_max: Duration) -> Result<(), SourceError> {
         let (source, after) = (&self.job.source, self.end.position.revision);
-        let (journal, last) = source.journal(self.cluster_id).await?;
+        let (journal, last) = source.journal(self.timeline.cluster_id).await?;
         let reason =
             "the journal has dropped changes to users, roles, quotas or members that were not archived yet";
         let mut backlog = EventBacklog::after(self.end, journal)
             .ok_or_else(|| SourceError::Discontinued(reason.to_owned()))?;
-        let mut stream = source.revisions(self.cluster_id, after + 1, last).await?;
+        let mut stream = source
+            .revisions(self.timeline.cluster_id, after + 1, last)
+            .await?;
         tracing::warn!(
             after,
             "the journal has dropped lease events; archiving all other changes"
@@ -138,7 +166,7 @@ impl<'a> ChangeFeed<'a> {
 
     async fn read_stream(&mut self, follow: bool, mut stall_max: Duration) -> Result<(), SourceError> {
         let (source, start, position) = (&self.job.source, self.end, self.end.position);
-        let mut stream = source.changes(self.cluster_id, position, follow).await?;
+        let mut stream = source.changes(self.timeline.cluster_id, position, follow).await?;
         let (mut told, mut advanced_at) = (None, Instant::now());
         while let Some(response) = stream.next(stall_max).await? {
             let is_behind = response
@@ -163,6 +191,16 @@ impl<'a> ChangeFeed<'a> {
     async fn enqueue(&mut self, mut response: ChangesResponse) -> Result<(), SourceError> {
         let has_import = cut_at_import(&mut response, self.end);
         let batch = ChangeBatch::of(response, self.end, self.witness);
+        self.send(batch).await;
+        if has_import {
+            return Err(SourceError::Discontinued(
+                "an import has replaced the cluster's data".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, batch: ChangeBatch) {
         // A larger batch waits until the queue is empty.
         let share = (size_of::<ChangeBatch>() + batch.bytes).min(QUEUE_BYTES_MAX) as u32;
         let permit = Arc::clone(&self.space).acquire_many_owned(share).await;
@@ -171,12 +209,6 @@ impl<'a> ChangeFeed<'a> {
         let _ = self
             .tx
             .send((batch, permit.expect("the semaphore is never closed")));
-        if has_import {
-            return Err(SourceError::Discontinued(
-                "an import has replaced the cluster's data".to_owned(),
-            ));
-        }
-        Ok(())
     }
 }
 

@@ -74,6 +74,8 @@ impl ArchiveMaintenance<'_> {
         let head = *self.progress.stored.borrow();
         let catalog = Catalog::load(&job.folder).await?;
         self.progress.listed_clock_ms.set(catalog.clock_ms());
+        let first = catalog.snapshots_of(head.timeline).first().copied();
+        self.progress.first_snapshot.update(|known| known.or(first));
         let base = catalog.base(head.timeline, head.end.position);
         self.note_base(base);
         let exact = base.filter(|base| base.mark.position.sequence >= self.progress.dropped_sequence.get());
@@ -110,6 +112,7 @@ impl ArchiveMaintenance<'_> {
     }
 
     fn note_base(&self, base: Option<Snapshot>) {
+        self.progress.first_snapshot.update(|known| known.or(base));
         let was_restorable = self.progress.is_restorable.send_replace(base.is_some());
         match base {
             Some(base) if was_restorable => self.job.monitor.note_snapshot(&base),

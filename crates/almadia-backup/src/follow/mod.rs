@@ -5,6 +5,7 @@
 //! The job is stateless: after a restart, it derives the resume position from the archive's object names.
 
 mod backlog;
+mod etcd;
 mod feed;
 mod maintenance;
 mod monitor;
@@ -19,7 +20,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use almadia_archive::archive::{self, Chunk};
+use almadia_archive::archive::{self, Chunk, Snapshot};
 use almadia_archive::encryption::{RecipientArguments, Recipients};
 use almadia_archive::location::BackupLocation;
 use almadia_archive::point::{RequestedPoint, format_time, parse_time};
@@ -56,8 +57,9 @@ const STOP_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Runs until it is stopped, and retries every failure. Requires root and cluster version 3. Stores the changes every
-second, in the folder 'archive' of the location. With S3, TMPDIR needs space for one snapshot.
+Runs until it is stopped, and retries every failure. Requires root, and Almadia at cluster version 3 or etcd 3.5 to 3.7.
+Stores the changes every second, in the folder 'archive' of the location. With S3, TMPDIR needs space for one snapshot,
+and for one more if an archive of etcd is encrypted.
 
 Examples:
   almadia backup follow s3://backups/prod --keep-for 7d
@@ -114,6 +116,8 @@ struct TimelineProgress {
     listed_clock_ms: Cell<u64>,
     /// Sequence number of the last event dropped before it was archived. Only later snapshots have exact lease state.
     dropped_sequence: Cell<u64>,
+    /// The timeline's oldest snapshot that this job has seen.
+    first_snapshot: Cell<Option<Snapshot>>,
 }
 
 /// Runs until a signal arrives or the job is rejected.
@@ -150,13 +154,14 @@ impl<'a> FollowJob<'a> {
         excluded.sort_unstable();
         excluded.dedup_by(|later, earlier| later.starts_with(earlier));
         let usual_ms = SNAPSHOT_INTERVAL_DEFAULT_MS.min(arguments.keep_for.unwrap_or(u64::MAX) / 4);
+        let recipients = arguments.recipients.load()?;
         let job = Self {
             cluster,
-            source: HistorySource::new(cluster, excluded.clone()),
+            source: HistorySource::new(cluster, excluded.clone(), &recipients),
             location: place.to_string(),
             folder: place.subfolder(archive::FOLDER),
             download: arguments.download,
-            recipients: arguments.recipients.load()?,
+            recipients,
             excluded,
             keep_ms: arguments.keep_for,
             snapshot_interval_ms: arguments

@@ -1,13 +1,17 @@
 //! Adds a snapshot to the timeline while archiving continues.
 
+use std::fs::File;
 use std::io::{self, Write};
+use std::path::Path;
 use std::time::Duration;
 
 use almadia_archive::archive::{Snapshot, TimedPosition, TimelinePosition};
 use almadia_archive::cannot_use;
+use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::snapshot::WriteBehind;
 use almadia_client::snapshot::save;
+use almadia_snapshot::etcd::EtcdSnapshot;
 use almadia_store::disk;
 use tokio::time::timeout;
 
@@ -37,6 +41,12 @@ struct ManifestReader<W> {
     state: Option<SnapshotState>,
 }
 
+/// Forwards a snapshot to a writer, and optionally to a file.
+struct CopyingWriter<W> {
+    out: W,
+    copy: Option<File>,
+}
+
 #[derive(Clone, Copy)]
 struct SnapshotState {
     mark: TimedPosition,
@@ -51,26 +61,21 @@ pub(super) async fn take(job: &FollowJob<'_>, progress: &TimelineProgress) -> Re
     let now_ms = source::status(&cluster).await?.now_ms;
     let file = job.folder.stage()?;
     let path = file.path().to_owned();
-    let mut reader = ManifestReader {
-        out: job
-            .recipients
-            .encrypt(WriteBehind::new(file.as_file()))
-            .map_err(cannot_use(&path))?,
-        front: Vec::new(),
-        tried_bytes: 0,
-        state: None,
+    let mut out = job
+        .recipients
+        .encrypt(WriteBehind::new(file.as_file()))
+        .map_err(cannot_use(&path))?;
+    let (mut mark, is_complete) = match before.timeline.is_etcd() {
+        true => (
+            TimedPosition {
+                position: download_etcd(job, &cluster, &mut out, &path).await?,
+                time_ms: now_ms,
+            },
+            true,
+        ),
+        false => download(job, &cluster, &mut out, &path).await?,
     };
-    let is_complete = save::stream_for_backup_at(job.download.max_rate, &mut reader, &path, &cluster).await?;
-    reader.try_front();
-    reader.out.finish().map_err(cannot_use(&path))?;
-    let invalid = |why: &str| CommandError::failed(format!("the snapshot cannot be used: {why}"));
-    let SnapshotState {
-        mut mark,
-        is_importing,
-    } = reader.state.ok_or_else(|| invalid("it has no valid manifest"))?;
-    if is_importing {
-        return Err(invalid("an import is in progress"));
-    }
+    out.finish().map_err(cannot_use(&path))?;
     let cluster_id = source::status(&cluster).await?.cluster_id;
     if !is_complete || cluster_id != before.timeline.cluster_id || mark.position < before.end.position {
         return Err(invalid("the member has no quorum, or belongs to another cluster"));
@@ -105,6 +110,69 @@ pub(super) async fn take(job: &FollowJob<'_>, progress: &TimelineProgress) -> Re
         "stored a snapshot"
     );
     Ok(snapshot)
+}
+
+/// Returns the snapshot's mark, and whether the member had all acknowledged writes.
+async fn download(
+    job: &FollowJob<'_>,
+    cluster: &Cluster,
+    out: impl Write + Send,
+    path: &Path,
+) -> Result<(TimedPosition, bool), CommandError> {
+    let mut reader = ManifestReader {
+        out,
+        front: Vec::new(),
+        tried_bytes: 0,
+        state: None,
+    };
+    let is_complete = save::stream_for_backup_at(job.download.max_rate, &mut reader, path, cluster).await?;
+    reader.try_front();
+    match reader.state {
+        None => Err(invalid("it has no valid manifest")),
+        Some(state) if state.is_importing => Err(invalid("an import is in progress")),
+        Some(state) => Ok((state.mark, is_complete)),
+    }
+}
+
+/// Returns the snapshot's position, which only the whole file reveals. The job cannot read back what it encrypts, so it
+/// then also writes an unnamed copy to `TMPDIR`.
+async fn download_etcd(
+    job: &FollowJob<'_>,
+    cluster: &Cluster,
+    out: impl Write + Send,
+    path: &Path,
+) -> Result<TimelinePosition, CommandError> {
+    let copy = (!job.recipients.is_empty()).then(tempfile::tempfile).transpose();
+    let mut writer = CopyingWriter {
+        out,
+        copy: copy.map_err(cannot_use(&std::env::temp_dir()))?,
+    };
+    save::stream_for_backup_at(job.download.max_rate, &mut writer, path, cluster).await?;
+    let plain = writer
+        .copy
+        .map_or_else(|| File::open(path), Ok)
+        .map_err(cannot_use(path))?;
+    let opened = tokio::task::spawn_blocking(|| EtcdSnapshot::open(plain)).await;
+    let (_, state) = opened.map_err(CommandError::failed)?.map_err(invalid)?;
+    Ok(TimelinePosition::new(state.revision.get(), 0))
+}
+
+fn invalid(why: impl std::fmt::Display) -> CommandError {
+    CommandError::failed(format!("the snapshot cannot be used: {why}"))
+}
+
+impl<W: Write> Write for CopyingWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(copy) = &mut self.copy {
+            copy.write_all(bytes)
+                .map_err(|error| io::Error::other(format!("its copy in TMPDIR: {error}")))?;
+        }
+        self.out.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
 }
 
 impl<W> ManifestReader<W> {

@@ -1,11 +1,12 @@
-//! Calls the cluster's History service.
+//! Calls the cluster's History service, or reads etcd in its place.
 
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
-use almadia_archive::archive::{HistoryFingerprint, TimedPosition, TimelinePosition};
+use almadia_archive::archive::{HistoryFingerprint, TimedPosition, Timeline, TimelinePosition};
+use almadia_archive::encryption::Recipients;
 use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, RetryPolicy, request};
 use almadia_client::error::CommandError;
 use almadia_client::error_class::without_origin;
@@ -17,6 +18,8 @@ use almadia_proto::message;
 use bytes::Bytes;
 use tokio::time::timeout;
 use tonic::{Code, Streaming};
+
+use super::etcd::{self, EtcdSource};
 
 /// Timeout for a member's first response while other members remain to be tried, regardless of `--timeout`.
 const ATTEMPT_MAX: Duration = Duration::from_millis(2500);
@@ -31,6 +34,8 @@ const DROPPED_EVENTS: &str = "the journal no longer has all events";
 pub(super) struct HistorySource {
     cluster: RefCell<Rc<Cluster>>,
     excluded: Vec<Bytes>,
+    /// See [`EtcdSource::salt`].
+    salt: Vec<u8>,
 }
 
 /// Why the history cannot be read.
@@ -55,17 +60,22 @@ impl From<CommandError> for SourceError {
             CommandError::Refused {
                 code: Code::OutOfRange,
                 message,
-            } => Self::Discontinued(if message.contains("compacted") {
-                "compaction has discarded changes that were not archived yet".to_owned()
-            } else {
-                format!("the cluster does not have the changes that follow the archive ({message})")
-            }),
+            } => match message.contains("compacted") {
+                true => Self::compacted(),
+                false => Self::Discontinued(format!(
+                    "the cluster does not have the changes that follow the archive ({message})"
+                )),
+            },
             error => Self::Failed(error),
         }
     }
 }
 
 impl SourceError {
+    pub(super) fn compacted() -> Self {
+        Self::Discontinued("compaction has discarded changes that were not archived yet".to_owned())
+    }
+
     /// Whether the journal has dropped a requested event. The revisions may still be available.
     pub(super) fn has_dropped_events(&self) -> bool {
         matches!(self, Self::Discontinued(reason) if reason.contains(DROPPED_EVENTS))
@@ -73,7 +83,7 @@ impl SourceError {
 }
 
 impl HistorySource {
-    pub(super) fn new(cluster: &Cluster, excluded: Vec<Bytes>) -> Self {
+    pub(super) fn new(cluster: &Cluster, excluded: Vec<Bytes>, recipients: &Recipients) -> Self {
         let cluster = match cluster.addresses() {
             [_] => cluster.again(),
             _ => cluster.again().with_attempt_max(ATTEMPT_MAX, cluster.timeout()),
@@ -81,7 +91,18 @@ impl HistorySource {
         Self {
             cluster: RefCell::new(Rc::new(cluster)),
             excluded,
+            salt: recipients.keys().flat_map(|key| key.bytes()).collect(),
         }
+    }
+
+    /// Returns the source for a timeline of etcd.
+    pub(super) fn etcd(&self, timeline: Timeline) -> Option<EtcdSource<'_>> {
+        timeline.is_etcd().then(|| EtcdSource {
+            cluster: self.cluster(),
+            cluster_id: timeline.cluster_id,
+            excluded: &self.excluded,
+            salt: &self.salt,
+        })
     }
 
     /// Makes the next call reconnect, starting with a different member.
@@ -151,21 +172,36 @@ impl HistorySource {
     /// Returns the start of a timeline that begins after `revision` and the subsequent events up to `sequence`.
     pub(super) async fn start_at(
         &self,
-        cluster_id: u64,
+        timeline: Timeline,
         revision: i64,
         sequence: u64,
     ) -> Result<(TimedPosition, HistoryFingerprint), SourceError> {
-        self.reread(cluster_id, &self.excluded, revision..=revision, 0..=sequence)
-            .await
+        if let Some(etcd) = self.etcd(timeline) {
+            return etcd.start_at(revision).await;
+        }
+        self.reread(
+            timeline.cluster_id,
+            &self.excluded,
+            revision..=revision,
+            0..=sequence,
+        )
+        .await
     }
 
     /// Checks that the cluster's history up to `end` matches the archive.
     pub(super) async fn check(
         &self,
-        cluster_id: u64,
+        timeline: Timeline,
         end: TimedPosition,
         witness: HistoryFingerprint,
     ) -> Result<(), SourceError> {
+        if let Some(etcd) = self.etcd(timeline) {
+            if self.status().await?.lineage != timeline.lineage {
+                return Err(SourceError::Discontinued("Almadia has replaced etcd".to_owned()));
+            }
+            return etcd.check(witness).await;
+        }
+        let cluster_id = timeline.cluster_id;
         let (last, sequence) = (end.position.last_started(), end.position.sequence);
         let revisions = witness.revision.min(last)..=last;
         let (TimedPosition { position, .. }, found) = match self
@@ -270,13 +306,10 @@ impl ChangeStream {
         silence_max: Duration,
     ) -> Result<Option<ChangesResponse>, SourceError> {
         match timeout(silence_max, self.responses.message()).await {
-            Ok(Ok(Some(response))) if response.cluster_id != self.cluster_id => {
-                Err(SourceError::Discontinued(format!(
-                    "the endpoints now belong to cluster {:016x}",
-                    response.cluster_id
-                )))
+            Ok(Ok(Some(response))) => {
+                require_cluster(self.cluster_id, response.cluster_id).map(|()| Some(response))
             }
-            Ok(Ok(response)) => Ok(response),
+            Ok(Ok(None)) => Ok(None),
             Ok(Err(status)) => Err(SourceError::from(
                 self.cluster.end_of_stream(&status).unwrap_or_else(|| {
                     CommandError::failed(format!(
@@ -290,7 +323,13 @@ impl ChangeStream {
     }
 }
 
-fn require_same(is_same_history: bool) -> Result<(), SourceError> {
+pub(super) fn require_cluster(expected: u64, found: u64) -> Result<(), SourceError> {
+    (found == expected)
+        .then_some(())
+        .ok_or_else(|| SourceError::Discontinued(format!("the endpoints now belong to cluster {found:016x}")))
+}
+
+pub(super) fn require_same(is_same_history: bool) -> Result<(), SourceError> {
     let reason = "the cluster's history differs from the archived one, so the cluster was restored";
     is_same_history
         .then_some(())
@@ -303,7 +342,12 @@ pub(super) async fn status(cluster: &Cluster) -> Result<RevisionAtResponse, Comm
         let message = request(RevisionAtRequest::default());
         HistoryClient::new(connection).revision_at(message).await
     };
-    Ok(cluster.call(RetryPolicy::Freely, call).await?.into_inner())
+    match cluster.call(RetryPolicy::Freely, call).await {
+        Err(error) if error.is_refused(Code::Unimplemented) && etcd::is_etcd(cluster).await? => {
+            etcd::status(cluster).await
+        }
+        response => Ok(response?.into_inner()),
+    }
 }
 
 /// Advances a mark and its witness past a response, monotonically, since a resumed stream repeats a partial revision.

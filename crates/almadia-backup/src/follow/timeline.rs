@@ -83,7 +83,7 @@ async fn try_open(job: &FollowJob<'_>, ended: Option<&EndedTimeline>) -> Result<
     if let Some(head) = resumable.and_then(|timeline| catalog.head(timeline))
         && ended.is_none_or(|ended| ended.timeline != head.timeline)
     {
-        match continuation(job.source.check(new.cluster_id, head.end, head.witness).await)? {
+        match continuation(job.source.check(new, head.end, head.witness).await)? {
             Ok(()) => return Ok(resume(job, &catalog, head)),
             Err(reason) => gap = Some(reason),
         }
@@ -103,11 +103,7 @@ async fn try_open(job: &FollowJob<'_>, ended: Option<&EndedTimeline>) -> Result<
             Err(reason) => gap = Some(reason),
         }
     }
-    let started = continuation(
-        job.source
-            .start_at(new.cluster_id, status.current_revision, u64::MAX)
-            .await,
-    )?;
+    let started = continuation(job.source.start_at(new, status.current_revision, u64::MAX).await)?;
     let (mut start, witness) = started
         .map_err(CommandError::failed)
         .map_err(failed(MonitoredOperation::Read))?;
@@ -135,12 +131,21 @@ async fn start_after(
     old: &Chunk,
 ) -> Result<(TimedPosition, HistoryFingerprint), SourceError> {
     let (cluster_id, end) = (old.timeline.cluster_id, RestorePoint::at(old.timeline, old.end));
+    if old.timeline.is_etcd() {
+        return match job.source.check(old.timeline, old.end, old.witness).await {
+            // The witness depends on the recipients.
+            Err(SourceError::Discontinued(reason)) => Err(SourceError::Discontinued(format!(
+                "the recipients have changed, or {reason}"
+            ))),
+            checked => checked.map(|()| (old.end, old.witness)),
+        };
+    }
     job.source.check_times(cluster_id, old.end, old.witness).await?;
     let (_, witness) = job
         .source
-        .start_at(cluster_id, end.revision, end.sequence)
+        .start_at(old.timeline, end.revision, end.sequence)
         .await?;
-    job.source.check(cluster_id, end.mark(), witness).await?;
+    job.source.check(old.timeline, end.mark(), witness).await?;
     Ok((end.mark(), witness))
 }
 
@@ -159,7 +164,7 @@ async fn store_start(
         clock_ms: catalog.clock_ms(),
         bytes: 0,
     };
-    let stored = writer::store(job, &head, true, &[]).await;
+    let stored = writer::store(job, &head, None, &[]).await;
     stored
         .map(|()| head)
         .map_err(|error| OpenError::Failed(MonitoredOperation::Store, error))
@@ -177,7 +182,7 @@ fn resume(job: &FollowJob<'_>, catalog: &Catalog, head: Chunk) -> TimelineProgre
 
 fn check_version(status: &RevisionAtResponse) -> Result<(), CommandError> {
     let (version, needed) = (status.cluster_version, ClusterVersion::HISTORY.0);
-    if version >= needed {
+    if version >= needed || status.lineage == Timeline::ETCD_LINEAGE {
         return Ok(());
     }
     Err(CommandError::failed(format!(
@@ -262,12 +267,18 @@ fn report_gap(job: &FollowJob<'_>, catalog: &Catalog, head: &Chunk, reason: Opti
 fn begin(job: &FollowJob<'_>, catalog: &Catalog, head: Chunk, event: &str) -> TimelineProgress {
     let (timeline, revision) = (head.timeline.number, head.end.position.revision);
     tracing::info!(location = job.location, timeline, revision, "{event}");
+    if head.timeline.is_etcd() {
+        tracing::info!(
+            "archiving etcd: times are those of arrival, authors are unknown, and only snapshots have users and leases"
+        );
+    }
     job.monitor.note_timeline(timeline);
     TimelineProgress {
         stored: watch::Sender::new(head),
         is_restorable: watch::Sender::new(false),
         listed_clock_ms: Cell::new(catalog.clock_ms()),
         dropped_sequence: Cell::new(0),
+        first_snapshot: Cell::new(None),
     }
 }
 
@@ -286,7 +297,7 @@ fn explained(error: CommandError) -> CommandError {
             code: Code::Unimplemented,
             ..
         } => CommandError::failed(
-            "continuous backup requires cluster version 3, but the member is etcd or an earlier Almadia release; \
+            "continuous backup requires cluster version 3, but the member is an earlier Almadia release; \
              upgrade all members, or use 'almadia backup create'",
         ),
         error => error,

@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
-use almadia_archive::archive::{Chunk, EncodedRecords, TimedPosition, encode_chunk};
+use almadia_archive::archive::{
+    Chunk, EncodedRecords, Snapshot, TimedPosition, encode_chunk, encode_permanent_chunk,
+};
 use almadia_client::error::CommandError;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -98,7 +100,7 @@ impl<'a> ChunkWriter<'a> {
             start: self.head.end,
             ..self.head
         };
-        let _ = store(self.job, &end, self.awaits_snapshot(), &[]).await;
+        let _ = store(self.job, &end, self.first_snapshot(), &[]).await;
     }
 
     /// Receives until the deadline, or until a final chunk is due. Returns false once the queue is closed.
@@ -130,6 +132,13 @@ impl<'a> ChunkWriter<'a> {
         !*self.progress.is_restorable.borrow()
     }
 
+    fn first_snapshot(&self) -> Option<Snapshot> {
+        self.progress
+            .first_snapshot
+            .get()
+            .filter(|_| !self.awaits_snapshot())
+    }
+
     fn is_final_due(&self) -> bool {
         // Retention deletes whole chunks, so none spans much more than the time between two snapshots.
         self.span_ms >= FINAL_SPAN_MS.min(self.job.snapshot_interval_ms)
@@ -149,7 +158,7 @@ impl<'a> ChunkWriter<'a> {
         while let Err(error) = store(
             self.job,
             &chunk,
-            self.awaits_snapshot(),
+            self.first_snapshot(),
             &self.records[part.first..],
         )
         .await
@@ -194,17 +203,18 @@ fn merge(parts: &mut Vec<IntermediateChunk>, mut part: IntermediateChunk) -> Int
     part
 }
 
-/// Encodes, encrypts and stores a chunk.
+/// Encodes, encrypts and stores a chunk. `first_snapshot` is `None` while no snapshot leads to the chunk.
 pub(super) async fn store(
     job: &FollowJob<'_>,
     chunk: &Chunk,
-    awaits_snapshot: bool,
+    first_snapshot: Option<Snapshot>,
     records: &[EncodedRecords],
 ) -> Result<(), CommandError> {
     let name = chunk.name();
-    let parts = job
-        .recipients
-        .encrypt_parts(encode_chunk(&name, &job.excluded, awaits_snapshot, records));
+    let parts = job.recipients.encrypt_parts(match first_snapshot {
+        Some(first) if job.keep_ms.is_none() => encode_permanent_chunk(&name, &job.excluded, &first, records),
+        _ => encode_chunk(&name, &job.excluded, first_snapshot.is_none(), records),
+    });
     let parts = parts.map_err(CommandError::failed)?;
     let bytes = parts.iter().map(|part| part.len() as u64).sum();
     let limit = STORE_TIMEOUT_MIN + Duration::from_secs(bytes / STORE_BYTES_PER_SECOND_MIN);

@@ -5,12 +5,13 @@
 //! ID without its log.
 
 mod destination;
+mod etcd_file;
 mod report;
 mod scratch;
 
 use std::fs;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use almadia_archive::archive::{self, Archive, RestorePoint, RestoreTarget, TimelineFilter};
@@ -30,6 +31,16 @@ use serde_json::{Value, json};
 
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 const ASK_EVERY: Duration = Duration::from_millis(500);
+/// The flags that describe a restored member, which a snapshot file does not have.
+const MEMBER_FLAGS: [&str; 7] = [
+    "data_dir",
+    "name",
+    "group",
+    "initial_cluster",
+    "initial_cluster_token",
+    "initial_advertise_peer_urls",
+    "metrics_pattern",
+];
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupRestoreArguments {
@@ -39,6 +50,9 @@ pub(crate) struct BackupRestoreArguments {
     point: PointArguments,
     #[command(flatten)]
     identity: IdentityArguments,
+    /// Write a new snapshot file for `etcdutl snapshot restore` instead of a data directory.
+    #[arg(long, value_name = "FILE", conflicts_with_all = MEMBER_FLAGS)]
+    etcd_snapshot: Option<PathBuf>,
     /// For an init container: the members' metrics URL, with %d in place of the ordinal. Only the member with
     /// ordinal 0 restores, and only if no member has data.
     #[arg(long, value_name = "URL", requires = "cluster_size")]
@@ -53,6 +67,21 @@ pub(crate) async fn run(
     retry_for: Duration,
 ) -> Result<Report, CommandError> {
     let snapshot = &arguments.snapshot;
+    if let Some(file) = &arguments.etcd_snapshot {
+        let file = std::path::absolute(file).map_err(cannot_use(file))?;
+        if file.symlink_metadata().is_ok() {
+            return Err(CommandError::failed(format!(
+                "{} exists: specify a new file for --etcd-snapshot",
+                file.display()
+            )));
+        }
+        return restore_place(
+            &BackupLocation::open(&snapshot.file, retry_for)?,
+            arguments,
+            &file,
+        )
+        .await;
+    }
     let directory = snapshot.directory();
     let directory = std::path::absolute(&directory).map_err(cannot_use(&directory))?;
     let has_data = directory.exists()
@@ -94,10 +123,11 @@ pub(crate) async fn run(
     }
 }
 
+/// Restores to `path`: the data directory, or the file of `--etcd-snapshot`.
 async fn restore_place(
     place: &BackupLocation,
     arguments: &BackupRestoreArguments,
-    directory: &Path,
+    path: &Path,
 ) -> Result<Report, CommandError> {
     let scope = TimelineFilter {
         timeline: arguments.point.timeline,
@@ -105,7 +135,7 @@ async fn restore_place(
     };
     if let Some((archive, mut point)) = choose_point(place, arguments, scope).await? {
         loop {
-            match restore_point(&archive, point, &arguments.snapshot, directory).await {
+            match restore_point(&archive, point, arguments, path).await {
                 Err(error) => point = archive.substitute(point, scope).await.ok_or(error)?,
                 restored => return restored,
             }
@@ -116,7 +146,7 @@ async fn restore_place(
         staged.file = identities.decrypt_file(place.fetch(scratch).await?, scratch)?;
         Ok((restore::run(&staged)?.json, ()))
     };
-    Ok(restore_whole(&arguments.snapshot, directory, restore).await?.0)
+    Ok(restore_whole(arguments, path, restore).await?.0)
 }
 
 /// Selects the archive point to restore. Returns `None` if none was requested and a standalone backup is the newest.
@@ -158,39 +188,49 @@ async fn choose_point(
 async fn restore_point(
     archive: &Archive,
     point: RestorePoint,
-    arguments: &RestoreArguments,
-    directory: &Path,
+    arguments: &BackupRestoreArguments,
+    path: &Path,
 ) -> Result<Report, CommandError> {
     let restore =
         async |staged: RestoreArguments, scratch: &Path| archive.restore(point, &staged, scratch).await;
-    let (mut report, restored) = restore_whole(arguments, directory, restore).await?;
-    report::add_point(&mut report, archive, point, &restored, arguments.bump_revision).await;
+    let (mut report, restored) = restore_whole(arguments, path, restore).await?;
+    report::add_point(
+        &mut report,
+        archive,
+        point,
+        &restored,
+        arguments.snapshot.bump_revision,
+    )
+    .await;
     Ok(report)
 }
 
 /// Restores atomically. The `restore` callback receives arguments that point to a temporary data directory, and a
 /// scratch directory. It returns the `snapshot restore` JSON and a value that is passed through to the caller.
 async fn restore_whole<T>(
-    snapshot: &RestoreArguments,
-    directory: &Path,
+    arguments: &BackupRestoreArguments,
+    path: &Path,
     restore: impl AsyncFnOnce(RestoreArguments, &Path) -> Result<(Value, T), CommandError>,
 ) -> Result<(Report, T), CommandError> {
     let scratch_directory =
-        ScratchDirectory::create(directory).map_err(cannot_use(directory.parent().unwrap_or(directory)))?;
+        ScratchDirectory::create(path).map_err(cannot_use(path.parent().unwrap_or(path)))?;
     let scratch = scratch_directory.path();
     let cannot = cannot_use(&scratch);
     let outcome = async {
         let data_dir = scratch.join(".data");
         let staged = RestoreArguments {
             data_dir: data_dir.clone(),
-            ..snapshot.clone()
+            ..arguments.snapshot.clone()
         };
         let (json, result) = restore(staged, &scratch).await?;
+        if arguments.etcd_snapshot.is_some() {
+            return Ok((etcd_file::write(&data_dir, &scratch, path)?, result));
+        }
         let identity = fs::read(data_dir.join(IDENT_FILE)).map_err(&cannot)?;
         let identity = Identity::read(&identity).map_err(CommandError::failed)?;
-        destination::replace(&data_dir, directory)?;
+        destination::replace(&data_dir, path)?;
         Ok((
-            report::of_cluster(json, &identity, &directory.to_string_lossy()),
+            report::of_cluster(json, &identity, &path.to_string_lossy()),
             result,
         ))
     }

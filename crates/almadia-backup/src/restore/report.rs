@@ -72,7 +72,9 @@ pub(super) async fn add_point(
         );
     }
     let mut later = LaterAuthChanges::default();
-    if let Err(error) = later.read(archive, point).await {
+    if !point.timeline.is_etcd()
+        && let Err(error) = later.read(archive, point).await
+    {
         later.unread = Some(error.to_string());
     }
     let warnings = [warnings(archive, point, restored, bump), later.warnings(point)].concat();
@@ -111,12 +113,18 @@ fn warnings(archive: &Archive, point: RestorePoint, restored: &RestoreSummary, b
             restored.dropped_events
         )
     });
+    let of_etcd = restored.etcd_snapshot.map(|snapshot| format!(
+            "etcd does not report changes to users, roles and leases, so they are those of the snapshot at {snapshot}"));
+    let assumed = (restored.assumed_leases > 0).then(|| format!(
+            "{} later lease(s) with keys are restored with a TTL of {ASSUMED_TTL_SECONDS} s, because theirs is unknown", restored.assumed_leases));
     let damages = archive.damages().into_iter();
     let damages = damages.map(|damage| format!("{damage}; the restore did not need it"));
     damages
         .chain(archive.unfinished())
         .chain(small_bump)
         .chain(leases)
+        .chain(of_etcd)
+        .chain(assumed)
         .collect()
 }
 

@@ -9,6 +9,7 @@ use almadia_command::{ImportedLease, QuotaList, Revision};
 use almadia_proto::etcdserverpb::AlarmMember;
 use almadia_proto::{authpb, mvccpb};
 use almadia_store::{Role, User, View};
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -47,6 +48,32 @@ impl<'a> Export<'a> {
             "a view never changes"
         );
         Ok(())
+    }
+
+    /// Writes the file followed by its SHA-256, as `etcdctl snapshot save` does.
+    pub fn save(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut writer = HashingWriter {
+            out,
+            sum: Context::new(&SHA256),
+        };
+        self.write(&mut writer)?;
+        writer.out.write_all(writer.sum.finish().as_ref())
+    }
+}
+
+struct HashingWriter<'a> {
+    out: &'a mut dyn Write,
+    sum: Context,
+}
+
+impl Write for HashingWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.sum.update(bytes);
+        self.out.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
     }
 }
 

@@ -11,9 +11,9 @@ use almadia_client::error::CommandError;
 use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
 use almadia_proto::mvccpb::KeyValue;
 
-use super::previous::LatestVersions;
+use super::previous::{LatestVersions, OVERFLOW_NOTICE};
 use super::selection::without;
-use super::{HistoryItem, HistoryPoint, HistoryQuery, HistoryVisitor};
+use super::{HistoryItem, HistoryPoint, HistoryQuery, HistoryVisitor, PointOrigin, tell_limits};
 use crate::history::diff::printable;
 
 /// If the archive's end is older than this, a notice reports where it ends.
@@ -51,6 +51,12 @@ impl ArchivedHistory {
             lineage: 0,
             skipped: Vec::new(),
         };
+        if history.ends().iter().any(|last| last.timeline.is_etcd()) {
+            tell_limits(
+                "this is an archive of etcd: times are those of arrival at 'backup follow', and authors and changes to \
+                 users or leases are unknown",
+            );
+        }
         match timeline {
             Some(number) if history.ends().is_empty() => Err(CommandError::failed(format!(
                 "the archive has no timeline {number}; 'almadia backup list' shows its timelines"
@@ -60,8 +66,24 @@ impl ArchivedHistory {
     }
 
     pub(crate) fn restrict_to(&mut self, cluster_id: u64, lineage: u64) -> Result<(), CommandError> {
+        // Nothing links etcd to a cluster that was restored or migrated from it, so the user has to.
+        let ends = self.ends();
+        let is_other_etcd =
+            |last: &archive::RestorePoint| last.timeline.is_etcd() && last.timeline.cluster_id != cluster_id;
+        let other_etcd = ends.last().filter(|last| is_other_etcd(last));
+        if other_etcd.is_some() && self.scope.timeline.is_some() {
+            return Ok(());
+        }
         (self.scope.cluster_id, self.lineage) = (Some(cluster_id), lineage);
-        self.archive.check_cluster(cluster_id, lineage)
+        self.archive
+            .check_cluster(cluster_id, lineage)
+            .map_err(|error| match other_etcd {
+                Some(last) => CommandError::failed(format!(
+                    "{error}; if this cluster was restored or migrated from that etcd, add --timeline {}",
+                    last.timeline.number
+                )),
+                None => error,
+            })
     }
 
     /// Returns the last archived revision, which after a rollback is not the highest one.
@@ -116,13 +138,13 @@ impl ArchivedHistory {
         Ok(HistoryPoint {
             revision: point.revision,
             time_ms: point.time_ms,
-            archived: Some(point),
+            origin: PointOrigin::Archive(point),
         })
     }
 
     pub(super) async fn nearest(&self, target: RequestedPoint) -> Option<String> {
         if let Ok(point) = self.resolve(target, None).await {
-            return point.archived.map(|point| point.to_string());
+            return point.archived().map(|point| point.to_string());
         }
         Some(
             self.archive
@@ -266,10 +288,9 @@ impl ArchiveReadState {
     }
 
     fn notices(&self) -> impl Iterator<Item = String> {
-        let overflow = "some previous values are not shown because of their total size; select fewer keys";
         let count = self.dropped_events;
         let notices = [
-            self.latest.has_overflowed.then(|| overflow.to_owned()),
+            self.latest.has_overflowed.then(|| OVERFLOW_NOTICE.to_owned()),
             self.unread
                 .as_ref()
                 .map(|error| format!("some previous values are not shown: {error}")),

@@ -10,10 +10,21 @@ use almadia_proto::almadia_v1::history_client::HistoryClient;
 use almadia_proto::almadia_v1::{self as pb, ChangesResponse, RevisionAtResponse};
 use almadia_proto::message;
 
-use super::{HistoryItem, HistoryPoint, HistoryQuery, HistoryVisitor};
+use super::{HistoryItem, HistoryPoint, HistoryQuery, HistoryVisitor, PointOrigin, etcd};
 
-/// Calls `RevisionAt` with the target time, or the current time for a revision. The response has the history's bounds.
+/// Looks up the target time, or the current time for a revision. The response has the history's bounds.
 async fn look_up(cluster: &Cluster, target: RequestedPoint) -> Result<RevisionAtResponse, CommandError> {
+    match revision_at(cluster, target).await? {
+        Some(found) => Ok(found),
+        None => etcd::look_up(cluster, target).await,
+    }
+}
+
+/// Calls `RevisionAt`. Returns `None` if the server has only etcd's API.
+async fn revision_at(
+    cluster: &Cluster,
+    target: RequestedPoint,
+) -> Result<Option<RevisionAtResponse>, CommandError> {
     let (time_ms, age_ms) = match target {
         RequestedPoint::Time(time_ms) => (time_ms, 0),
         RequestedPoint::Age(age_ms) => (0, age_ms),
@@ -23,18 +34,9 @@ async fn look_up(cluster: &Cluster, target: RequestedPoint) -> Result<RevisionAt
         let message = message!(pb::RevisionAtRequest { time_ms, age_ms });
         HistoryClient::new(connection).revision_at(request(message)).await
     });
-    Ok(response.await.map_err(explain)?.into_inner())
-}
-
-fn explain(error: CommandError) -> CommandError {
-    match error {
-        CommandError::Refused {
-            code: tonic::Code::Unimplemented,
-            ..
-        } => CommandError::failed(
-            "this server has no history service: it is not Almadia, or it is an older release",
-        ),
-        other => other,
+    match response.await {
+        Err(error) if error.is_refused(tonic::Code::Unimplemented) => Ok(None),
+        response => Ok(Some(response?.into_inner())),
     }
 }
 
@@ -54,7 +56,7 @@ pub(super) async fn latest(cluster: &Cluster) -> Result<HistoryPoint, CommandErr
     Ok(HistoryPoint {
         revision: found.current_revision,
         time_ms: found.now_ms,
-        archived: None,
+        origin: PointOrigin::Cluster,
     })
 }
 
@@ -80,7 +82,7 @@ fn point_of(target: RequestedPoint, found: &RevisionAtResponse) -> Result<Histor
         Ok(HistoryPoint {
             revision,
             time_ms,
-            archived: None,
+            origin: PointOrigin::Cluster,
         })
     };
     let current = format_point(found.current_revision, found.now_ms);
@@ -116,7 +118,9 @@ pub(super) async fn changes(
     query: &HistoryQuery,
     visit: HistoryVisitor<'_>,
 ) -> Result<(), CommandError> {
-    let found = look_up(cluster, RequestedPoint::Age(0)).await?;
+    let Some(found) = revision_at(cluster, RequestedPoint::Age(0)).await? else {
+        return etcd::changes(cluster, query, visit).await;
+    };
     // Several revisions can share a millisecond, so the start is the last revision before it.
     let before = match query.since_ms {
         Some(since_ms @ 2..) => {
@@ -128,10 +132,7 @@ pub(super) async fn changes(
     };
     let first = query.first_revision.max(before + 1);
     if first <= found.oldest_revision && found.oldest_revision > 1 && query.keys.is_some() {
-        let notice = format!(
-            "the history up to revision {} is compacted; use --from to read it from an archive",
-            found.oldest_revision
-        );
+        let notice = compaction_notice(found.oldest_revision);
         if visit(HistoryItem::Notice(&notice))?.is_break() {
             return Ok(());
         }
@@ -164,13 +165,17 @@ pub(super) async fn changes(
         let message = request(message.clone());
         async move { client.changes(message).await }
     });
-    let mut stream = opened.await.map_err(explain)?.into_inner();
+    let mut stream = opened.await?.into_inner();
     while let Some(response) = stream.message().await.map_err(|status| interrupted(&status))? {
         if visit_response(&response, visit)?.is_break() {
             break;
         }
     }
     Ok(())
+}
+
+pub(super) fn compaction_notice(compacted: i64) -> String {
+    format!("the history up to revision {compacted} is compacted; use --from to read it from an archive")
 }
 
 /// A dummy key, because a request must specify keys even if it needs only events.

@@ -1,34 +1,41 @@
-//! Provides a common interface to live and archived history.
+//! Provides a common interface to the history in a cluster, an archive or a snapshot.
 
 pub(crate) mod archived;
+pub(crate) mod backups;
 pub(crate) mod command;
+mod etcd;
 mod live;
 pub(crate) mod pager;
 mod previous;
 pub(crate) mod selection;
+mod snapshot;
 
 use std::ops::ControlFlow;
 use std::path::PathBuf;
+use std::sync::Once;
 use std::time::Duration;
 
 use almadia_archive::archive;
 use almadia_archive::encryption::IdentityArguments;
-use almadia_archive::point::{self, RequestedPoint};
+use almadia_archive::location::BackupLocation;
+use almadia_archive::point::{self, PointArguments, RequestedPoint, TimeParseError};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::{KeyRange, prefix_range};
+use almadia_client::output::tell_line;
 use almadia_proto::almadia_v1::{JournalEvent, RevisionChanges};
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use archived::ArchivedHistory;
+use backups::BackupSeries;
 use pager::RangePager;
 
 /// The origin of the history, on the command line.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SourceArguments {
-    /// Read the history from the archive that `backup follow` writes to this directory or s3://BUCKET/FOLDER
-    /// [default: the history that the cluster still has].
+    /// Read the history from this snapshot file of Almadia or etcd, or from the directory or s3://BUCKET/FOLDER that
+    /// `backup follow` or `backup create` writes to [default: the history that the cluster still has].
     #[arg(long, value_name = "LOCATION")]
     pub from: Option<PathBuf>,
     #[command(flatten)]
@@ -42,6 +49,7 @@ pub(crate) struct SourceArguments {
 pub(crate) enum HistorySource<'a> {
     Live(&'a Cluster),
     Archived(Box<ArchivedHistory>),
+    Backups(Box<BackupSeries>),
 }
 
 /// A point in the history whose state can be read from the source.
@@ -50,7 +58,16 @@ pub(crate) struct HistoryPoint {
     pub revision: i64,
     /// The time of the point, or 0 if unknown.
     pub time_ms: u64,
-    archived: Option<archive::RestorePoint>,
+    origin: PointOrigin,
+}
+
+/// Where the state of a point is stored.
+#[derive(Clone, Copy, Debug)]
+enum PointOrigin {
+    Cluster,
+    Archive(archive::RestorePoint),
+    /// An index into a [`BackupSeries`].
+    Backup(usize),
 }
 
 /// Selects changes. A source may return additional revisions, but no additional keys.
@@ -92,12 +109,25 @@ pub(crate) type KeyFilter<'a> = &'a dyn Fn(&[u8]) -> bool;
 impl HistoryPoint {
     /// Returns the archive timeline that contains the point.
     pub fn timeline(&self) -> Option<u32> {
-        self.archived.map(|point| point.timeline.number)
+        self.archived().map(|point| point.timeline.number)
+    }
+
+    fn archived(&self) -> Option<archive::RestorePoint> {
+        match self.origin {
+            PointOrigin::Archive(point) => Some(point),
+            _ => None,
+        }
+    }
+}
+
+impl HistoryQuery {
+    fn has_times(&self) -> bool {
+        self.since_ms.is_some() || self.until_ms.is_some()
     }
 }
 
 impl<'a> HistorySource<'a> {
-    /// Opens the history source. If an archive is specified, the cluster is not contacted.
+    /// Opens the history source. With `--from`, the cluster is not contacted.
     pub async fn open(
         arguments: &SourceArguments,
         cluster: &'a Cluster,
@@ -109,8 +139,32 @@ impl<'a> HistorySource<'a> {
                 None => Ok(Self::Live(cluster)),
             };
         };
-        let archive = archive::Archive::open(location, &arguments.identity, arguments.retry_for).await?;
-        Ok(Self::Archived(Box::new(ArchivedHistory::new(archive, timeline)?)))
+        let place = BackupLocation::open(location, arguments.retry_for)?;
+        if let Some(archive) = archive::Archive::find(&place, &arguments.identity).await? {
+            return Ok(Self::Archived(Box::new(ArchivedHistory::new(archive, timeline)?)));
+        } else if timeline.is_some() {
+            return Err(CommandError::failed(format!(
+                "--timeline requires an archive: {}",
+                archive::absent(&place)
+            )));
+        }
+        let absent = CommandError::failed(format!(
+            "no archive found at {place}, and no snapshot; specify a snapshot file, or the location that 'almadia backup \
+             follow' or 'almadia backup create' writes to"
+        ));
+        Ok(Self::Backups(Box::new(
+            BackupSeries::find(place, &arguments.identity)
+                .await?
+                .ok_or(absent)?,
+        )))
+    }
+
+    /// The point that an undo returns to: the given one, or else that of a snapshot.
+    pub fn undo_target(&self, given: &PointArguments) -> Result<Option<RequestedPoint>, TimeParseError> {
+        Ok(match (given.target()?, self) {
+            (None, Self::Backups(series)) => Some(RequestedPoint::Revision(series.newest.revision)),
+            (target, _) => target,
+        })
     }
 
     /// Limits an archive to the history of this cluster and of those that it was restored from.
@@ -118,6 +172,9 @@ impl<'a> HistorySource<'a> {
         match self {
             Self::Live(_) => Ok(()),
             Self::Archived(history) => history.restrict_to(cluster_id, live::lineage(cluster).await?),
+            Self::Backups(series) => live::lineage(cluster)
+                .await
+                .map(|lineage| series.check_lineage(lineage)),
         }
     }
 
@@ -125,7 +182,7 @@ impl<'a> HistorySource<'a> {
     pub async fn now_ms(&self) -> Result<u64, CommandError> {
         let cluster_ms = match self {
             Self::Live(cluster) => live::now_ms(cluster).await?,
-            Self::Archived(_) => 0,
+            Self::Archived(_) | Self::Backups(_) => 0,
         };
         Ok(if cluster_ms > 0 {
             cluster_ms
@@ -143,6 +200,7 @@ impl<'a> HistorySource<'a> {
         match self {
             Self::Live(cluster) => live::resolve(cluster, target).await,
             Self::Archived(history) => history.resolve(target, timeline).await,
+            Self::Backups(series) => series.resolve(target).await,
         }
     }
 
@@ -151,6 +209,7 @@ impl<'a> HistorySource<'a> {
         match self {
             Self::Live(cluster) => live::latest(cluster).await,
             Self::Archived(history) => history.resolve(archive::RestoreTarget::Newest, None).await,
+            Self::Backups(series) => Ok(series.latest()),
         }
     }
 
@@ -159,6 +218,10 @@ impl<'a> HistorySource<'a> {
         match self {
             Self::Live(cluster) => live::nearest(cluster, target).await,
             Self::Archived(history) => history.nearest(target).await,
+            Self::Backups(series) => {
+                let nearest = series.resolve(target).await.unwrap_or_else(|_| series.latest());
+                Some(point::format_point(nearest.revision, nearest.time_ms))
+            }
         }
     }
 
@@ -167,12 +230,13 @@ impl<'a> HistorySource<'a> {
         match self {
             Self::Live(cluster) => live::changes(cluster, query, visit).await,
             Self::Archived(history) => history.changes(query, visit).await,
+            Self::Backups(series) => series.changes(query, visit).await,
         }
     }
 
     /// The prefixes whose state at `point` is unknown.
     pub async fn excluded(&self, point: HistoryPoint) -> Result<Vec<Bytes>, CommandError> {
-        match (self, point.archived) {
+        match (self, point.archived()) {
             (Self::Archived(history), Some(point)) => history.archive.excluded_at(point).await,
             _ => Ok(Vec::new()),
         }
@@ -181,7 +245,7 @@ impl<'a> HistorySource<'a> {
     /// Returns the cluster's last archived revision.
     pub fn archive_end(&self) -> Option<i64> {
         match self {
-            Self::Live(_) => None,
+            Self::Live(_) | Self::Backups(_) => None,
             Self::Archived(history) => history.end(),
         }
     }
@@ -195,16 +259,19 @@ impl<'a> HistorySource<'a> {
         is_wanted: Option<KeyFilter<'_>>,
         visit: VersionVisitor<'_>,
     ) -> Result<(), CommandError> {
-        let cluster = match self {
-            Self::Live(cluster) => cluster,
-            Self::Archived(history) => {
-                let point = point.archived.expect("the archive has resolved the point");
+        let cluster = match (self, point.origin) {
+            (Self::Live(cluster), _) => cluster,
+            (Self::Backups(series), PointOrigin::Backup(index)) => {
+                return series.snapshot(index).await?.state(point.revision, range, visit);
+            }
+            (Self::Archived(history), PointOrigin::Archive(point)) => {
                 let ranges = std::slice::from_ref(range);
                 return history
                     .archive
                     .visit_versions(point, ranges, &mut |pair| visit(&pair))
                     .await;
             }
+            _ => unreachable!("the source has resolved the point"),
         };
         let outcome = read_live_state(cluster, point.revision, range, is_wanted, visit).await;
         if outcome.as_ref().is_err_and(pager::is_compacted) {
@@ -213,6 +280,12 @@ impl<'a> HistorySource<'a> {
         }
         outcome
     }
+}
+
+/// Says once per command what its source does not record. Unlike a [`HistoryItem::Notice`], it implies no lost change.
+fn tell_limits(limits: &str) {
+    static TOLD: Once = Once::new();
+    TOLD.call_once(|| tell_line(&format!("almadia: {limits}")));
 }
 
 async fn read_live_state(

@@ -9,6 +9,8 @@ use bytes::Bytes;
 const BYTES_MAX: usize = 64 << 20;
 /// Estimated memory overhead per version, excluding its key and value.
 const OVERHEAD_BYTES: usize = 256;
+pub(super) const OVERFLOW_NOTICE: &str =
+    "some previous values are not shown because of their total size; select fewer keys";
 
 /// A cache of the latest version of each key, including tombstones.
 #[derive(Default)]

@@ -4,6 +4,7 @@ mod by_name;
 mod model;
 mod namespace;
 mod reading;
+mod snapshots;
 
 use crate::deployment::{Deployment, PROGRAM, STABLE_LEADER, failed, succeeded};
 use serde_json::{Value, json};

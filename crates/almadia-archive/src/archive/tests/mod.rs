@@ -108,6 +108,9 @@ struct TestLocation {
     root: TempDir,
     excluded: Vec<Bytes>,
     awaits_snapshot: bool,
+    /// Set for a job without a retention.
+    first_snapshot: Option<Snapshot>,
+    clock_ms: u64,
     timeline: Timeline,
     keys: (RecipientArguments, IdentityArguments),
 }
@@ -132,6 +135,8 @@ impl TestLocation {
             root,
             excluded: vec!["/skipped/".into()],
             awaits_snapshot: false,
+            first_snapshot: None,
+            clock_ms: 0,
         }
     }
 
@@ -152,6 +157,7 @@ impl TestLocation {
             timeline: self.timeline,
             start: steps[0].mark,
             end: steps[steps.len() - 1].mark,
+            clock_ms: self.clock_ms,
             ..Chunk::default()
         };
         let mut records = EncodedRecords::default();
@@ -161,7 +167,10 @@ impl TestLocation {
                 HistoryItem::Event(event) => records.push_event(&event),
             }
         }
-        let parts = encode_chunk(&chunk.name(), &self.excluded, self.awaits_snapshot, &[records]);
+        let parts = match &self.first_snapshot {
+            Some(first) => encode_permanent_chunk(&chunk.name(), &self.excluded, first, &[records]),
+            None => encode_chunk(&chunk.name(), &self.excluded, self.awaits_snapshot, &[records]),
+        };
         let parts = self.keys.0.load().unwrap().encrypt_parts(parts).unwrap();
         std::fs::write(self.path(&chunk.name()), parts.concat()).unwrap();
         self.path(&chunk.name())

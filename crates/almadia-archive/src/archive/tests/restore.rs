@@ -9,6 +9,7 @@ use almadia_command::{
     LeaseRemaining, LeaseRevoke, LogIndex, Put, Revision, Term,
 };
 use almadia_disk::{MemDisk, RealDisk};
+use almadia_snapshot::etcd::Export;
 use almadia_store::disk::{ArchiveSource, DiskStore, Options};
 use almadia_store::{Store, View};
 use aws_lc_rs::digest::{SHA256, digest};
@@ -281,5 +282,65 @@ async fn verify_finds_lost_snapshots() {
         assert_eq!(warnings().await, Some(usize::from(!awaits_snapshot)));
         std::fs::remove_file(second).unwrap();
         assert_eq!(warnings().await, awaits_snapshot.then_some(1));
+    }
+}
+
+/// One merged chunk spans both snapshots, so the names look the same as after an expiry.
+#[tokio::test]
+async fn verify_tells_lost_first_snapshot_from_expired_one() {
+    let (mut location, mut recorder, first) = started();
+    location.first_snapshot = Some(location.open().await.catalog().snapshots[0]);
+    recorder.put("a", 0);
+    recorder.put_snapshot(&location);
+    recorder.put("a", 0);
+    recorder.put_chunk(&location);
+    let warnings = async |location: &TestLocation| location.open().await.verify().await.unwrap().1.concat();
+    assert_eq!(warnings(&location).await, "");
+    std::fs::remove_file(&first).unwrap();
+    assert!(
+        warnings(&location)
+            .await
+            .contains(first.file_name().unwrap().to_str().unwrap())
+    );
+
+    // A later job with a retention may have deleted it.
+    (location.first_snapshot, location.clock_ms) = (None, 1);
+    recorder.put("a", 0);
+    recorder.put_chunk(&location);
+    assert_eq!(warnings(&location).await, "");
+}
+
+/// A timeline of etcd has no lease events. Its keys still keep their leases, also around a damaged snapshot.
+#[tokio::test]
+async fn etcd_timeline_takes_leases_from_snapshot_or_assumes_them() {
+    let (mut location, mut recorder) = (TestLocation::new(true), RecordingStore::new());
+    location.timeline.lineage = Timeline::ETCD_LINEAGE;
+    let snapshots = [1, 2].map(|id| {
+        recorder.apply(Kind::LeaseGrant(LeaseGrant { id, ttl: 60 }));
+        recorder.put(&format!("/skipped/{id}"), 0);
+        recorder.put(&format!("/kept/{id}"), id);
+        let (view, mut mark, mut bytes) = (recorder.store.publish(), recorder.mark(), Vec::new());
+        Export::measure(&view, &mut std::io::sink())
+            .unwrap()
+            .save(&mut bytes)
+            .unwrap();
+        mark.position.sequence = 0;
+        let path = location.put_snapshot(mark);
+        let parts = location.keys.0.load().unwrap().encrypt_parts(vec![bytes.into()]);
+        std::fs::write(&path, parts.unwrap().concat()).unwrap();
+        path
+    });
+    recorder.steps.retain_mut(|step| {
+        step.mark.position.sequence = 0;
+        matches!(step.item, Some(HistoryItem::Revision(_)))
+    });
+    recorder.put_chunk(&location);
+    for second_ttl in [60, ASSUMED_TTL_SECONDS] {
+        assert_eq!(location.open().await.verify().await.is_ok(), second_ttl == 60);
+        let (_, state) = restore(&location, RestoreTarget::Newest).await;
+        let leases = Vec::from_iter(state.leases().iter().map(|(id, lease)| (id.0, lease.ttl)));
+        assert_eq!(leases, [(1, 60), (2, second_ttl)]);
+        assert_eq!((state.revision().get(), state.sizes().keys), (5, 2));
+        std::fs::write(&snapshots[1], "damaged").unwrap();
     }
 }

@@ -1,0 +1,227 @@
+//! Reads the changes of etcd from a watch, and gives each the time of its arrival.
+//!
+//! etcd has no times by which a restored cluster could be recognized, so the witness is a digest of the last revision.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use almadia_archive::archive::{HistoryFingerprint, TimedPosition, Timeline, TimelinePosition};
+use almadia_archive::point::now_ms;
+use almadia_client::cluster::{Cluster, RetryPolicy};
+use almadia_client::error::CommandError;
+use almadia_client::etcd_history::{RevisionWatch, current_header, is_compacted};
+use almadia_client::key_range::prefix_range;
+use almadia_proto::almadia_v1::admin_client::AdminClient;
+use almadia_proto::almadia_v1::{
+    ChangesResponse, ClusterRequest, HistoryPosition, KeyChange, RevisionAtResponse, RevisionChanges,
+};
+use almadia_proto::message;
+use almadia_proto::mvccpb::KeyValue;
+use almadia_snapshot::short_digest;
+use bytes::Bytes;
+use prost::Message;
+use tokio::time::{Instant, timeout};
+use tonic::Code;
+
+use super::source::{SourceError, require_cluster, require_same};
+
+/// Time without a change after which a read confirms that etcd has none.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long an etcd that cannot report its progress gets to send a revision that may have no events.
+const EMPTY_WAIT: Duration = Duration::from_secs(2);
+/// The length of each half of a witness: that of the puts, then that of the deletions.
+const DIGEST_BITS: u32 = 30;
+
+/// The history of one etcd cluster.
+pub(super) struct EtcdSource<'a> {
+    pub cluster: Rc<Cluster>,
+    pub cluster_id: u64,
+    pub excluded: &'a [Bytes],
+    /// The recipients. Without them, the names of an encrypted archive are of no use for guessing a value.
+    pub salt: &'a [u8],
+}
+
+/// The changes after the end of the archive.
+pub(super) struct EtcdStream<'a> {
+    source: EtcdSource<'a>,
+    watch: RevisionWatch,
+    /// The last revision that was returned.
+    witness: HistoryFingerprint,
+    /// The earliest time of the next change, which keeps the times in order if the clock is set back.
+    time_min_ms: u64,
+}
+
+/// Tells etcd from an Almadia release that has no History service either.
+pub(super) async fn is_etcd(cluster: &Cluster) -> Result<bool, CommandError> {
+    match cluster
+        .ask(
+            RetryPolicy::Freely,
+            ClusterRequest::default(),
+            AdminClient::cluster,
+        )
+        .await
+    {
+        Err(error) if error.is_refused(Code::Unimplemented) => Ok(true),
+        outcome => outcome.map(|_| false),
+    }
+}
+
+/// Returns etcd's ID and revision, with the time of this machine.
+pub(super) async fn status(cluster: &Cluster) -> Result<RevisionAtResponse, CommandError> {
+    let header = current_header(cluster).await?;
+    Ok(message!(RevisionAtResponse {
+        cluster_id: header.cluster_id,
+        current_revision: header.revision,
+        now_ms: now_ms(),
+        lineage: Timeline::ETCD_LINEAGE,
+    }))
+}
+
+impl<'a> EtcdSource<'a> {
+    /// Returns the start of a timeline that begins after `revision`.
+    pub(super) async fn start_at(
+        &self,
+        revision: i64,
+    ) -> Result<(TimedPosition, HistoryFingerprint), SourceError> {
+        let start = TimedPosition {
+            position: TimelinePosition::new(revision, 0),
+            time_ms: now_ms(),
+        };
+        Ok((start, self.reread(revision).await?))
+    }
+
+    /// Checks that etcd has the last archived revision, with the same changes.
+    pub(super) async fn check(&self, witness: HistoryFingerprint) -> Result<(), SourceError> {
+        require_same(self.revision().await? >= witness.revision)?;
+        let found = self.reread(witness.revision).await?;
+        let has_same_puts = found.time_ms >> DIGEST_BITS == witness.time_ms >> DIGEST_BITS;
+        require_same(found == witness || has_same_puts && self.is_oldest(witness.revision).await?)
+    }
+
+    /// Streams the changes after `end`.
+    pub(super) async fn changes(
+        self,
+        end: TimedPosition,
+        witness: HistoryFingerprint,
+    ) -> Result<EtcdStream<'a>, SourceError> {
+        Ok(EtcdStream {
+            // A watch from the next revision would not fail if exactly that one had lost its deletions to a compaction.
+            watch: self.watch(witness.revision).await?,
+            source: self,
+            witness,
+            time_min_ms: end.time_ms + 1,
+        })
+    }
+
+    /// Returns a revision that includes every acknowledged write.
+    pub(super) async fn revision(&self) -> Result<i64, SourceError> {
+        let header = current_header(&self.cluster).await?;
+        require_cluster(self.cluster_id, header.cluster_id).map(|()| header.revision)
+    }
+
+    /// Whether etcd has no earlier revision. This one may then have no events, or have lost its deletions.
+    async fn is_oldest(&self, revision: i64) -> Result<bool, CommandError> {
+        Ok(revision <= 1 || is_compacted(&self.cluster, revision - 1).await?)
+    }
+
+    async fn reread(&self, revision: i64) -> Result<HistoryFingerprint, SourceError> {
+        let mut watch = self.watch(revision).await?;
+        let revisions = if !watch.has_progress() && self.is_oldest(revision).await? {
+            timeout(EMPTY_WAIT, watch.next())
+                .await
+                .unwrap_or(Ok(Ok(Vec::new())))
+        } else {
+            watch.next_past().await
+        };
+        let revisions = revisions?.map_err(|_| SourceError::compacted())?;
+        let found = revisions.first().filter(|first| first.revision == revision);
+        Ok(witness_of(
+            self.salt,
+            revision,
+            found.map_or(&[], |found| &found.changes),
+        ))
+    }
+
+    /// Watches the excluded keys too, so that a missing revision is noticed.
+    async fn watch(&self, first: i64) -> Result<RevisionWatch, SourceError> {
+        let watch = RevisionWatch::open(&self.cluster, &prefix_range(b""), first, false).await?;
+        require_cluster(self.cluster_id, watch.cluster_id()).map(|()| watch)
+    }
+}
+
+impl EtcdStream<'_> {
+    /// Returns the next changes and their witness. The response is empty if only time has passed.
+    pub(super) async fn next(
+        &mut self,
+        stall_max: Duration,
+    ) -> Result<(ChangesResponse, HistoryFingerprint), SourceError> {
+        let deadline = Instant::now() + stall_max;
+        while Instant::now() < deadline {
+            if let Ok(revisions) = timeout(IDLE_INTERVAL, self.watch.next()).await {
+                let mut revisions = revisions?.map_err(|_| SourceError::compacted())?;
+                revisions.retain(|one| one.revision > self.witness.revision);
+                if !revisions.is_empty() {
+                    return Ok((self.accept(revisions)?, self.witness));
+                }
+                continue;
+            }
+            // A silent watch proves nothing: its member may be cut off.
+            let time_ms = now_ms().max(self.time_min_ms);
+            if self.source.revision().await? == self.witness.revision {
+                self.time_min_ms = time_ms + 1;
+                return Ok((self.response(Vec::new(), time_ms), self.witness));
+            }
+        }
+        Err(CommandError::failed("the member has stopped sending changes").into())
+    }
+
+    fn accept(&mut self, mut revisions: Vec<RevisionChanges>) -> Result<ChangesResponse, SourceError> {
+        let mut numbered = (self.witness.revision + 1..).zip(&revisions);
+        if let Some((missing, _)) = numbered.find(|(expected, one)| one.revision != *expected) {
+            return Err(SourceError::Discontinued(format!(
+                "etcd did not send revision {missing}"
+            )));
+        }
+        let last = revisions.last().expect("the response has a new revision");
+        self.witness = witness_of(self.source.salt, last.revision, &last.changes);
+        self.time_min_ms = self.time_min_ms.max(now_ms());
+        let is_excluded = |pair: &KeyValue| {
+            self.source
+                .excluded
+                .iter()
+                .any(|prefix| pair.key.starts_with(prefix))
+        };
+        for revision in &mut revisions {
+            revision.time_ms = self.time_min_ms;
+            revision
+                .changes
+                .retain(|change| !change.kv.as_ref().is_some_and(is_excluded));
+        }
+        Ok(self.response(revisions, self.time_min_ms))
+    }
+
+    fn response(&self, revisions: Vec<RevisionChanges>, time_ms: u64) -> ChangesResponse {
+        let position = Some(message!(HistoryPosition {
+            revision: self.witness.revision,
+            time_ms
+        }));
+        message!(ChangesResponse { revisions, position })
+    }
+}
+
+fn witness_of(salt: &[u8], revision: i64, changes: &[KeyChange]) -> HistoryFingerprint {
+    let [mut puts, mut deletions] = [salt.to_vec(), salt.to_vec()];
+    for pair in changes.iter().filter_map(|change| change.kv.as_ref()) {
+        let half = if pair.version == 0 {
+            &mut deletions
+        } else {
+            &mut puts
+        };
+        half.extend(pair.encode_length_delimited_to_vec());
+    }
+    let [puts, deletions] = [puts, deletions].map(|half| short_digest(&half) >> (u64::BITS - DIGEST_BITS));
+    HistoryFingerprint {
+        revision,
+        time_ms: puts << DIGEST_BITS | deletions,
+    }
+}
