@@ -141,10 +141,9 @@ impl UndoArguments {
         let range = self.keys.range()?.ok_or_else(|| {
             CommandError::usage("specify what to undo: a key, --prefix PREFIX or --kubernetes-namespace NAME")
         })?;
-        if self.common.point.to_time.is_none() && self.common.point.to_revision.is_none() {
-            return Err(CommandError::usage(
-                "specify the point to go back to with --to-time or --to-revision",
-            ));
+        let (point, source) = (&self.common.point, &self.common.source);
+        if point.to_time.is_none() && point.to_revision.is_none() && source.from.is_none() {
+            return Err(no_point());
         }
         Ok(UndoSelection::Keys(range))
     }
@@ -165,6 +164,10 @@ impl KubeUndoArguments {
             common: &self.common,
         })
     }
+}
+
+pub(super) fn no_point() -> CommandError {
+    CommandError::usage("specify the point to go back to with --to-time or --to-revision")
 }
 
 /// Parses a namespace name, including the `namespace/NAME` form that kubectl prints.

@@ -180,7 +180,7 @@ impl UndoRun<'_> {
             return Ok((point, saved));
         }
         let mut is_object_only = false;
-        let point = match (arguments.point.target(), &self.request.subject) {
+        let point = match (self.source.undo_target(&arguments.point), &self.request.subject) {
             (Ok(Some(target)), _) => self.resolve(target, None).await?,
             (Ok(None), UndoSelection::Object(named)) => {
                 let moment = self.search(current_revision).find(named).await?;
@@ -189,7 +189,7 @@ impl UndoRun<'_> {
                 self.resolve(RequestedPoint::Revision(moment.revision), moment.timeline)
                     .await?
             }
-            (Ok(None), UndoSelection::Keys(_)) => unreachable!("the arguments were checked"),
+            (Ok(None), UndoSelection::Keys(_)) => return Err(arguments::no_point()),
             (Err(bad), _) => {
                 let nearest = self.source.nearest(bad.guess).await;
                 return Err(bad.into_error(nearest));

@@ -266,7 +266,7 @@ impl UndoPointFinder<'_> {
                 "the history that the cluster still has",
                 "use --from to read an archive, or ",
             ),
-            HistorySource::Archived(_) => ("the archive", ""),
+            _ => ("the archive", ""),
         };
         let (object, event) = (
             self.request.describe(),
