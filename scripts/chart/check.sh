@@ -162,4 +162,14 @@ for file in "$work"/plain/*.yaml; do
     same "deploy/kubernetes/$(basename "$file")" "$file"
 done
 
+# The chart that archives the etcd of a kubeadm control plane, and its plain manifest.
+beside() { "$helm" template etcd-archive deploy/beside-etcd/chart --namespace kube-system "$@"; }
+"$helm" lint --strict deploy/beside-etcd/chart >"$work/lint" 2>&1 || fail "$(cat "$work/lint")"
+{ echo "# Generated from chart/ with its default values. See docs/guides/beside-etcd.md."; beside; } >"$work/kubeadm.yaml"
+"$python" scripts/chart/objects.py validate kubeadm.yaml "${releases[@]}" <"$work/kubeadm.yaml"
+same deploy/beside-etcd/kubeadm.yaml "$work/kubeadm.yaml"
+beside --set 'to=s3://a/b,existingSecret=s3,recipients={age1a},metricsAddress=:9479' |
+    "$python" scripts/chart/objects.py validate "beside etcd, with S3" "${releases[@]}"
+! beside --set to=backups >"$work/refused" 2>&1 && grep -q "absolute path" "$work/refused" || fail "a relative directory is accepted"
+
 echo "chart: $count value sets rendered, $refused wrong values refused"
