@@ -36,6 +36,7 @@ from deletion import deletion
 from disk_usage import disk_usage
 from kube_deleted import kube_deleted
 from large_archive import large_archive
+from large_snapshot import large_snapshot
 from lost_disks import lost_disks
 from restore_points import restore_points
 from tenants import tenants
@@ -64,6 +65,7 @@ SUITES: dict[str, Callable[[], None]] = {
     "undo": table(
         "Measures continuous backup, restore to a point, history and undo against a real MinIO.",
         lost_disks, restore_points, large_archive, kube_deleted, costs.author_cost, costs.follower_cost,
+        large_snapshot,
     ),
     "scale": scale.main,
     "size": size.main,

@@ -53,7 +53,7 @@ def read_steps(docs: Path) -> dict[str, Step]:
     steps: dict[str, Step] = {}
     checked = [page for page in sorted(docs.glob("operating/*.md")) if page.stem not in UNCHECKED_PAGES]
     for page in [*checked, docs / "install.md"]:
-        for step in _page_steps(page, require_markers=page in checked):
+        for step in page_steps(page, require_markers=page in checked):
             # The other steps of install.md need the release files.
             if page not in checked and step.name != "install:three-members":
                 continue
@@ -62,7 +62,7 @@ def read_steps(docs: Path) -> dict[str, Step]:
     return steps
 
 
-def _page_steps(page: Path, require_markers: bool) -> Iterator[Step]:
+def page_steps(page: Path, require_markers: bool) -> Iterator[Step]:
     text = page.read_text()
     for block in BLOCK.finditer(text):
         location = f"{page.name}:{len(text[: block.start()].splitlines()) + 1}"

@@ -1,0 +1,63 @@
+"""Measures `kube get` on a large snapshot file of each format, while no server runs."""
+
+import os
+import random
+from collections.abc import Iterator
+
+from gateway import encode
+from harness import Options, Row, running
+from kube_deleted import field, key
+from processes import almadia
+
+from lib.outcome import fail
+
+GOAL_SECONDS, GOAL_MIB = 10, 256
+# Two objects fill a page of etcd's format, and their random content keeps Almadia's from being much smaller.
+CONTENT_BYTES, OBJECT_BYTES, BATCH = 1850, 1900, 100
+
+
+def large_snapshot(options: Options) -> Iterator[Row]:
+    """`kube get` of one Secret from a snapshot of 2 GB."""
+    count = options.size(2_000_000_000, 10_000_000) // OBJECT_BYTES
+    for system, binary in options.systems().items():
+        with running(1, binary, [f"--quota-backend-bytes={8 << 30}"]) as cluster:
+            member = cluster[0]
+            for written in range(0, count, BATCH):
+                member.call("kv/txn", success=[{"request_put": secret(written + at)} for at in range(BATCH)])
+                # etcd fills its pages less.
+                if system == "etcd" and int(member.call("maintenance/status")["dbSize"]) >= count * OBJECT_BYTES:
+                    break
+            formats = ["etcd"] if system == "etcd" else ["almadia", "etcd"]
+            for name in formats:
+                flags = [f"--format={name}", f"--endpoints={member.url}", "--timeout=5m"]
+                almadia("snapshot", "save", member.root / name, *flags)
+            member.kill()
+            os.sync()
+            for name in formats:
+                file, wanted = member.root / name, written // 2
+                for cache in ("not cached", "cached"):
+                    if cache == "not cached":
+                        with file.open("rb") as opened:
+                            os.posix_fadvise(opened.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+                    cost = almadia("kube", "get", f"secret/s{wanted}", "-n", "shop", f"--from={file}", "-o", "json")
+                    if encode(content(wanted)) not in cost.output:
+                        fail(f"the Secret has other content: {cost.output[:500]}")
+                    yield Row(
+                        f"Snapshot of {system}, format {name}, {file.stat().st_size / 1e6:,.0f} MB, {cache}: kube get",
+                        f"{GOAL_SECONDS} s, {GOAL_MIB} MiB",
+                        f"{cost.seconds:.1f} s",
+                        f"{cost.cpu_seconds:.1f} s",
+                        f"{cost.memory_mib:.0f} MiB",
+                        cost.seconds <= GOAL_SECONDS and cost.memory_mib <= GOAL_MIB,
+                    )
+
+
+def content(number: int) -> bytes:
+    return random.Random(number).randbytes(CONTENT_BYTES)
+
+
+def secret(number: int) -> dict[str, str]:
+    metadata = field(1, f"s{number}".encode()) + field(3, b"shop")
+    body = field(1, metadata) + field(2, field(1, b"data") + field(2, content(number)))
+    value = b"k8s\0" + field(1, field(1, b"v1") + field(2, b"Secret")) + field(2, body)
+    return {"key": key("Secret", "shop", f"s{number}"), "value": encode(value)}
