@@ -25,6 +25,8 @@ pub struct SnapshotReader {
     pub time_ms: u64,
     /// The identifier that a cluster shares with those restored from it, or 0 if it is unknown.
     pub lineage: u64,
+    /// Whether the file has a SHA-256. The database in etcd's data directory has none.
+    pub has_digest: bool,
     content: ReaderContent,
     /// The result of the SHA-256 check, once it is known.
     verdict: Arc<OnceLock<Result<(), String>>>,
@@ -73,6 +75,7 @@ impl SnapshotReader {
             compacted,
             time_ms,
             lineage,
+            has_digest: shape.has_digest,
             content,
             verdict,
         })
@@ -123,6 +126,6 @@ fn describe(error: impl ToString) -> String {
     error.to_string()
 }
 
-fn unreadable(error: impl Into<io::Error>) -> String {
-    format!("cannot read the file: {}", error.into())
+fn unreadable(error: io::Error) -> String {
+    format!("cannot read the file: {error}")
 }

@@ -11,7 +11,7 @@ from etcd_guide import guide
 from etcd_site import ETCD, Follower, Site, contents, encode, expect
 
 from lib.member import ALMADIA, Member
-from lib.outcome import make_timeouts_retryable
+from lib.outcome import make_timeouts_retryable, wait_for
 
 FOLLOW = "almadia backup follow backups"
 
@@ -41,12 +41,13 @@ def only_undo_writes(stack: contextlib.ExitStack) -> None:
         site.run("almadia kube undo cm/a -n shop; almadia backup restore backups --etcd-snapshot copy.db")
         for command in ("history --since 1h", "undo /app/b --to-time 1s"):
             site.run(f"almadia {command}", "etcd does not record when", code=1)
+        wait_for("a second snapshot", lambda: len(list(site.root.glob("backups/archive/*.db"))) > 1)
         follower.stop()
     site.run(f"almadia undo /app/b --to-revision {point} --yes")
     expect([pair["key"] for pair in contents(site.member)], [encode("/app/b")], "the keys after the undo")
-    Follower(site, f"{FOLLOW} --snapshot-every 1s").stop()
     min(site.root.glob("backups/archive/*.db")).unlink()
     site.run("almadia backup verify backups", "the first snapshot of timeline 1 is missing")
+    site.run("truncate -s -32 backups/archive/*.db; almadia backup verify backups", "it is truncated", code=1)
 
 
 def write_some(site: Site, chance: random.Random) -> int:

@@ -34,6 +34,7 @@ impl Archive {
         let file = self.identities.plain(file.ok_or(ReadError::Missing)?, scratch)?;
         let reader = SnapshotReader::open(file, scratch)?;
         match reader.etcd_state().cloned() {
+            _ if !reader.has_digest => Err(ReadError::damaged("it is truncated")),
             Some(state) if state.revision.get() == snapshot.mark.position.revision => Ok((reader, state)),
             _ => Err(ReadError::damaged("it has the content of another snapshot")),
         }
