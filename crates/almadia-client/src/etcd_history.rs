@@ -58,7 +58,7 @@ pub async fn current_header(cluster: &Cluster) -> Result<ResponseHeader, Command
     }
 }
 
-/// Whether the state at a past revision is compacted. False for a user who may not read all keys.
+/// Whether the state at a past revision is compacted. False without permission to read all keys.
 pub async fn is_compacted(cluster: &Cluster, revision: i64) -> Result<bool, CommandError> {
     match read_at(cluster, revision).await {
         Err(error) if error.is_refused(Code::OutOfRange) => Ok(true),

@@ -1,4 +1,4 @@
-//! Reads the changes of etcd from a watch, and gives each the time of its arrival.
+//! Reads the changes of etcd from a watch, with their times of arrival.
 //!
 //! etcd has no times by which a restored cluster could be recognized, so the witness is a digest of the last revision.
 

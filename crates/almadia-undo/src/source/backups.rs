@@ -1,4 +1,4 @@
-//! Chooses the snapshot that has a point, among the backups of a location or from one file.
+//! Chooses the snapshot that has a point, among the backups of a location.
 
 use std::cell::RefCell;
 use std::rc::Rc;
