@@ -72,7 +72,7 @@ pub(crate) async fn verify(
     let intervals = archive.intervals();
     let verdict = match warnings.is_empty() {
         true => format!("all {count} objects of the archive are intact"),
-        false => format!("{count} objects of the archive are readable, but others are missing"),
+        false => format!("{count} objects of the archive are readable, but others may be missing"),
     };
     let text = format!("{}{archive}: {verdict}\n", intervals_table(&intervals));
     report.text.extend(text.bytes());
