@@ -11,8 +11,6 @@ const ENCRYPTED_MAGIC: &[u8] = b"k8s:enc:";
 const CBOR_MAGIC: &[u8] = b"\xd9\xd9\xf7";
 /// Maximum nesting depth. Deeper values are treated as corrupt.
 const DEPTH_MAX: usize = 128;
-/// Maximum length of an encryption provider and key name. Longer ones are truncated.
-const PROVIDER_BYTES_MAX: usize = 256;
 
 /// The reason why a value cannot be read. The message never quotes the object's content.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,7 +55,7 @@ pub fn decode(value: &[u8]) -> Result<Value> {
 /// Sets the field at a path of JSON names and list indexes, or removes it if `new` is `None`. All other fields are
 /// preserved byte for byte, including unknown ones. Nothing changes if the field's parent or the list item is missing.
 ///
-/// `new` is a string, an integer, a boolean or a list of those.
+/// For protobuf, `new` is a string (in base64 for bytes), an integer, a boolean or a list of those.
 pub fn edit(value: &[u8], path: &[&str], new: Option<&Value>) -> Result<Vec<u8>> {
     match EncodedObject::new(value)? {
         EncodedObject::Protobuf(envelope) => envelope.edit(path, new),
@@ -67,6 +65,28 @@ pub fn edit(value: &[u8], path: &[&str], new: Option<&Value>) -> Result<Vec<u8>>
         ]
         .concat()),
     }
+}
+
+/// Gives the field at a path of JSON names the content that it has in `source`, another version of the object, or removes
+/// it if `source` lacks it. Unlike [`edit`], it can write a whole protobuf message, including its unknown fields.
+pub fn copy_field(value: &[u8], source: &[u8], path: &[&str]) -> Result<Vec<u8>> {
+    let read = |bytes: &[u8]| {
+        decode(bytes).map(|object| {
+            path.iter()
+                .try_fold(&object, |parent, name| parent.get(name))
+                .cloned()
+        })
+    };
+    let wanted = read(source)?;
+    if let (EncodedObject::Protobuf(to), EncodedObject::Protobuf(from)) =
+        (EncodedObject::new(value)?, EncodedObject::new(source)?)
+        && let Some(copied) = to.copy_field(&from, path)?
+        // Field numbers can differ between API versions.
+        && read(&copied).as_ref() == Ok(&wanted)
+    {
+        return Ok(copied);
+    }
+    edit(value, path, wanted.as_ref())
 }
 
 /// Returns true if an arbitrary value is a Kubernetes object, even an encrypted or corrupt one.
@@ -88,8 +108,7 @@ impl<'a> EncodedObject<'a> {
         } else if value.trim_ascii_start().starts_with(b"{") {
             Ok(Self::Document(DocumentFormat::Json, value.trim_ascii_start()))
         } else if let Some(bytes) = value.strip_prefix(ENCRYPTED_MAGIC) {
-            let parts = bytes[..bytes.len().min(PROVIDER_BYTES_MAX)].split(|byte| *byte == b':');
-            let provider = Vec::from_iter(parts.take(3).map(String::from_utf8_lossy)).join(":");
+            let provider = crate::encryption::provider(bytes);
             Err(DecodeError::Encrypted { provider })
         } else {
             Err(DecodeError::NotAnObject)

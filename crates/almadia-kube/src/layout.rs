@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::Kind;
+use crate::{DEFINITIONS, Kind, NAMESPACES};
 
 /// The key layout under an API server's `--etcd-prefix`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +49,35 @@ impl Layout {
             Some(namespace) => format!("{directory}{namespace}/{}", object.name),
             None => directory + object.name,
         }
+    }
+
+    /// Returns the keys of the object's namespace and CustomResourceDefinition, which need not exist. Deleting either
+    /// deletes the object.
+    pub fn containers(&self, object: ObjectKey<'_>) -> impl DoubleEndedIterator<Item = String> + use<> {
+        let key = |resource, name: &str| self.key(ObjectKey::new(resource, None, name));
+        let custom = object
+            .resource
+            .split_once('/')
+            .filter(|(group, _)| group.contains('.'));
+        let definition = custom.map(|(group, plural)| key(DEFINITIONS, &format!("{plural}.{group}")));
+        object
+            .namespace
+            .map(|name| key(NAMESPACES, name))
+            .into_iter()
+            .chain(definition)
+    }
+
+    /// Returns the key of the object that owns this one by its name alone: the Service of an Endpoints object.
+    pub fn owner_by_name(&self, object: ObjectKey<'_>) -> Option<String> {
+        (object.resource == "services/endpoints")
+            .then(|| self.key(ObjectKey::new("services/specs", object.namespace, object.name)))
+    }
+
+    /// Returns the keys of all objects whose deletion removes this one because of its key, the nearest first.
+    pub fn parents(&self, object: ObjectKey<'_>) -> impl Iterator<Item = String> + use<> {
+        self.owner_by_name(object)
+            .into_iter()
+            .chain(self.containers(object).rev())
     }
 
     /// Splits a key; `None` if it cannot be the key of an object.

@@ -5,6 +5,7 @@
 
 mod document;
 mod encoding;
+mod encryption;
 mod export;
 mod kind;
 mod layout;
@@ -19,7 +20,8 @@ mod view;
 mod wire;
 mod yaml;
 
-pub use encoding::{DecodeError, decode, edit, is_object};
+pub use encoding::{DecodeError, copy_field, decode, edit, is_object};
+pub use encryption::is_same_key;
 pub use export::Export;
 pub use kind::{DEFINITIONS, Kind, KindError, NAMESPACES};
 pub use layout::{Layout, ObjectKey};

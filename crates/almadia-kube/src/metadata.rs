@@ -96,6 +96,23 @@ impl Metadata {
         })
     }
 
+    /// Returns the service account of a token Secret. The Secret is deleted with it, without an owner reference.
+    pub fn token_account(&self) -> Option<OwnerReference> {
+        let annotation = |name| {
+            self.annotations
+                .get(name)
+                .filter(|_| self.kind == "Secret")
+                .cloned()
+        };
+        Some(OwnerReference {
+            name: annotation("kubernetes.io/service-account.name")?,
+            uid: annotation("kubernetes.io/service-account.uid")?,
+            api_version: "v1".to_owned(),
+            kind: "ServiceAccount".to_owned(),
+            is_controller: false,
+        })
+    }
+
     /// Returns whether one of the owners is the object's controller.
     pub fn is_controlled(&self) -> bool {
         self.owners.iter().any(|owner| owner.is_controller)
@@ -103,6 +120,16 @@ impl Metadata {
 }
 
 impl Ownership {
+    /// Makes the service account of a token Secret its owner, unless it has another one.
+    #[must_use]
+    pub fn with_token_account(self, value: &[u8]) -> Self {
+        let account = || hash(Metadata::parse(value).ok()?.token_account()?.uid.as_bytes());
+        Self {
+            owner: self.owner.or_else(account),
+            ..self
+        }
+    }
+
     /// Parses the ownership metadata of a stored value. Does not allocate for protobuf.
     pub fn parse(value: &[u8]) -> Result<Self> {
         let head = match EncodedObject::new(value)? {

@@ -72,12 +72,18 @@ pub(super) fn encode(value: &Value) -> Result<Vec<u8>> {
         (Value::Bool(flag), _) => encoder.bool(*flag),
         (Value::String(text), _) => encoder.bytes(text.as_bytes()),
         (Value::Array(items), _) => encoder.array(items.len() as u64),
-        _ => return Err(damaged("the new value has an unsupported type")),
+        (Value::Object(fields), _) => encoder.map(fields.len() as u64),
+        (Value::Number(number), _) => encoder.f64(number.as_f64().ok_or_else(|| invalid(()))?),
+        (Value::Null, _) => encoder.null(),
     };
     head.map_err(invalid)?;
     let mut bytes = encoder.into_writer();
     for item in crate::encoding::items(value) {
         bytes.extend(encode(item)?);
+    }
+    for (name, field) in value.as_object().into_iter().flatten() {
+        bytes.extend(encode(&name.as_str().into())?);
+        bytes.extend(encode(field)?);
     }
     Ok(bytes)
 }

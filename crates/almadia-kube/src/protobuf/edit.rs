@@ -1,5 +1,6 @@
 //! Changes one field of a protobuf message, and copies all other records.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 
 use crate::encoding::{Result, damaged};
@@ -34,6 +35,39 @@ pub(super) fn message(name: &str, bytes: &[u8], path: &[&str], new: Option<&Valu
         (_, [], Some(_)) => return Err(damaged("the new value has an unsupported type")),
     }
     replace_field(bytes, field.number, &records.concat())
+}
+
+/// Replaces the records of a field with those in `source`. Returns `None` if the path leaves the nested messages.
+pub(super) fn copy(name: &str, bytes: &[u8], source: &[u8], path: &[&str]) -> Result<Option<Vec<u8>>> {
+    let (number, records) = match find_field(name, path) {
+        Some((field, [])) => {
+            let mut records = wire::records(source).collect::<Result<Vec<_>>>()?;
+            records.retain(|record| record.number == field.number);
+            (
+                field.number,
+                Some(
+                    records
+                        .iter()
+                        .flat_map(|record| record.encoded)
+                        .copied()
+                        .collect(),
+                ),
+            )
+        }
+        Some((field, rest)) if field.shape == FieldCardinality::Single => {
+            let [to, from] =
+                [bytes, source].map(|parent| wire::bytes(wire::pick(parent, [field.number])?[0]));
+            let child = copy(field.content, to?, from?, rest)?;
+            (
+                field.number,
+                child.map(|child| wire::encode(field.number, Payload::Bytes(&child))),
+            )
+        }
+        _ => return Ok(None),
+    };
+    records
+        .map(|records| replace_field(bytes, number, &records))
+        .transpose()
 }
 
 /// Replaces all records of a field. A new field is inserted in field number order, as the API server does.
@@ -106,6 +140,12 @@ fn content(
 fn scalar(number: u32, name: &str, value: &Value) -> Result<Vec<u8>> {
     let payload = match (name, value, value.as_i64()) {
         ("string", Value::String(text), _) => Payload::Bytes(text.as_bytes()),
+        ("bytes", Value::String(text), _) => {
+            let bytes = BASE64_STANDARD
+                .decode(text)
+                .map_err(|_| damaged("the new value is not base64"))?;
+            return Ok(wire::encode(number, Payload::Bytes(&bytes)));
+        }
         ("bool", Value::Bool(flag), _) => Payload::Integer(u64::from(*flag)),
         ("int32" | "int64", _, Some(integer)) => Payload::Integer(integer.cast_unsigned()),
         _ => return Err(damaged(format!("the new value is not of the type {name}"))),

@@ -71,7 +71,23 @@ impl<'a> Envelope<'a> {
     pub(crate) fn edit(&self, path: &[&str], new: Option<&Value>) -> Result<Vec<u8>> {
         let (api_version, kind) = self.type_names()?;
         let object = edit::message(schema::message_of(&api_version, &kind), self.object, path, new)?;
-        let record = wire::encode(OBJECT_FIELD, Payload::Bytes(&object));
+        self.with_object(&object)
+    }
+
+    /// Copies a field from `source` and returns the whole value; `None` if the path enters a list or a map.
+    pub(crate) fn copy_field(&self, source: &Envelope<'_>, path: &[&str]) -> Result<Option<Vec<u8>>> {
+        let (api_version, kind) = self.type_names()?;
+        let object = edit::copy(
+            schema::message_of(&api_version, &kind),
+            self.object,
+            source.object,
+            path,
+        )?;
+        object.map(|object| self.with_object(&object)).transpose()
+    }
+
+    fn with_object(&self, object: &[u8]) -> Result<Vec<u8>> {
+        let record = wire::encode(OBJECT_FIELD, Payload::Bytes(object));
         Ok([MAGIC, &edit::replace_field(self.encoded, OBJECT_FIELD, &record)?].concat())
     }
 

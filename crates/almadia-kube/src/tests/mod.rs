@@ -180,6 +180,24 @@ fn edit_removes_fields_and_items_but_never_creates_parents() {
 }
 
 #[test]
+fn copy_field_transfers_messages_lists_and_map_entries() {
+    for path in [
+        &["spec"][..],
+        &["metadata", "ownerReferences"],
+        &["metadata", "labels", "app"],
+    ] {
+        for stored in stored_pods() {
+            let without = edit(&stored, path, None).unwrap();
+            assert_eq!(
+                decode(&copy_field(&without, &stored, path).unwrap()).unwrap(),
+                pod()
+            );
+            assert_eq!(copy_field(&stored, &without, path).unwrap(), without);
+        }
+    }
+}
+
+#[test]
 fn export_reports_unknown_fields_and_rejects_unknown_kinds() {
     let export = Export::new(&stored_pods()[0]).unwrap();
     assert_eq!(export.omitted, ["unknown field 99 in .metadata"]);
