@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
-use almadia_kube::{DEFINITIONS, DecodeError, Layout, NAMESPACES, ObjectKey, Ownership};
+use almadia_kube::{DecodeError, Layout, Ownership};
 use almadia_proto::mvccpb::KeyValue;
 
 /// The deletion of one object.
@@ -64,7 +64,7 @@ impl DeletionTracker {
         let content = if is_removal {
             before
         } else {
-            LastValueState::of(&pair.value)
+            LastValueState::of(pair)
         };
         let is_deleted = is_removal || content.ownership().is_terminating;
         if let TrackedObject::Deleted(index) = *tracked {
@@ -122,8 +122,10 @@ impl DeletionTracker {
 }
 
 impl LastValueState {
-    pub(super) fn of(value: &[u8]) -> Self {
-        match Ownership::parse(value) {
+    pub(super) fn of(pair: &KeyValue) -> Self {
+        let is_secret = pair.key.rsplit(|byte| *byte == b'/').nth(2) == Some(b"secrets");
+        match Ownership::parse(&pair.value) {
+            Ok(ownership) if is_secret => Self::Readable(ownership.with_token_account(&pair.value)),
             Ok(ownership) => Self::Readable(ownership),
             Err(DecodeError::Encrypted { .. }) => Self::Encrypted,
             Err(_) => Self::Damaged,
@@ -167,7 +169,7 @@ pub(super) fn causes(deletions: &[Deletion], layout: &Layout) -> Vec<usize> {
             let implicit = layout
                 .parse(&deletion.key)
                 .into_iter()
-                .flat_map(|object| implicit_owners(object, layout));
+                .flat_map(|object| layout.parents(object));
             let mut parents = owner
                 .into_iter()
                 .chain(implicit.filter_map(|key| by_key.get(key.as_bytes())));
@@ -184,18 +186,6 @@ pub(super) fn causes(deletions: &[Deletion], layout: &Layout) -> Vec<usize> {
     (0..deletions.len())
         .map(|index| root(&mut causes, index))
         .collect()
-}
-
-/// The keys of the objects whose deletion removes this one without an owner reference.
-fn implicit_owners(object: ObjectKey<'_>, layout: &Layout) -> impl Iterator<Item = String> + use<> {
-    let key = |resource, namespace, name: &str| layout.key(ObjectKey::new(resource, namespace, name));
-    let parent = object.resource.split_once('/').map(|parts| match parts {
-        ("services", "endpoints") => key("services/specs", object.namespace, object.name),
-        (group, plural) => key(DEFINITIONS, None, &format!("{plural}.{group}")),
-    });
-    parent
-        .into_iter()
-        .chain(object.namespace.map(|name| key(NAMESPACES, None, name)))
 }
 
 /// Finds the root cause, with path compression.
@@ -247,6 +237,25 @@ mod tests {
     }
 
     #[test]
+    fn token_is_dependent_of_its_service_account() {
+        let annotations = serde_json::json!({"kubernetes.io/service-account.name": "a", "kubernetes.io/service-account.uid": "u"});
+        let [account, token] = [
+            serde_json::json!({"uid": "u"}),
+            serde_json::json!({"annotations": annotations}),
+        ]
+        .map(|metadata| {
+            let value = format!(r#"{{"kind":"Secret","metadata":{metadata}}}"#).into();
+            LastValueState::of(&KeyValue {
+                key: "/secrets/n/s".into(),
+                value,
+                ..KeyValue::default()
+            })
+            .ownership()
+        });
+        assert_eq!(token.owner.unwrap(), account.uid.unwrap());
+    }
+
+    #[test]
     fn deletions_are_attributed_to_their_root_cause() {
         for (before, history, expected) in [
             ("", "+drp -d -r !p -p", &[0, 0, 0][..]),
@@ -267,7 +276,7 @@ mod tests {
             let mut tracker = DeletionTracker::default();
             pairs(history).for_each(|pair| tracker.observe(&pair, 0));
             let earlier = pairs(before)
-                .filter_map(|pair| Some((tracker.unseen_index(&pair.key)?, LastValueState::of(&pair.value))));
+                .filter_map(|pair| Some((tracker.unseen_index(&pair.key)?, LastValueState::of(&pair))));
             let earlier = earlier.collect();
             assert_eq!(
                 causes(&tracker.finish(earlier), &Layout::new("/")),

@@ -292,7 +292,7 @@ impl HistorySegment {
             earlier.extend(
                 tracker
                     .unseen_index(&pair.key)
-                    .map(|index| (index, LastValueState::of(&pair.value))),
+                    .map(|index| (index, LastValueState::of(pair))),
             );
             Ok(())
         };

@@ -73,7 +73,12 @@ impl ObjectArguments {
         })
     }
 
-    fn kind_and_name(&self) -> Result<(&str, &str), CommandError> {
+    /// The namespace of the object, if its kind is namespaced.
+    pub(crate) fn namespace(&self) -> &str {
+        self.namespace.as_deref().unwrap_or("default")
+    }
+
+    pub(crate) fn kind_and_name(&self) -> Result<(&str, &str), CommandError> {
         let words = std::iter::once(&self.object).chain(&self.name);
         match Vec::from_iter(words.flat_map(|word| word.split('/')).map(str::trim))[..] {
             [kind, name] if !kind.is_empty() && !name.is_empty() => Ok((kind, name)),

@@ -111,6 +111,20 @@ pub(super) async fn apply(
     Ok(())
 }
 
+/// Applies the writes that reserve the addresses of Services. Returns whether their guards held.
+pub(super) async fn reserve(cluster: &Cluster, steps: &[UndoStep]) -> Result<bool, CommandError> {
+    let mut results = Vec::new();
+    if !steps.is_empty()
+        && let Err(error) = transact(cluster, steps, &mut results).await
+    {
+        // For a user who may write only the Services, the API server's next repair pass reserves the addresses.
+        return if is_denied(&error) { Ok(true) } else { Err(error) };
+    }
+    Ok(results
+        .iter()
+        .all(|(step, _)| step.action() != UndoAction::Conflict))
+}
+
 /// The executed steps, each with the revision that wrote it.
 type StepResults = Vec<(UndoStep, Option<i64>)>;
 

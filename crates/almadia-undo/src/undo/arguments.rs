@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use almadia_archive::point::{self, PointArguments};
 use almadia_client::error::CommandError;
-use almadia_kube::{Layout, NAMESPACES, ObjectKey};
+use almadia_kube::{KindError, Layout, NAMESPACES, ObjectKey};
+use bytes::Bytes;
 
 use super::kubernetes::NamedObject;
+use super::kubernetes::helm::RELEASES;
 use super::request::{UndoRequest, UndoSelection};
 use super::revisions::{self, RevisionInterval};
 use super::step::{ExpiredLeasePolicy, LiveLeasePolicy};
@@ -53,11 +55,12 @@ pub struct UndoArguments {
 #[command(after_help = "\
 Without --to-time or --to-revision, the command goes back to just before the object's deletion or last change. It
 restores the dependents and owners that were deleted with the object, and cancels a deletion that is in progress.
-Without --yes, it only shows its plan.
+release/NAME is an uninstalled Helm release. Without --yes, the command only shows its plan.
 
 Examples:
   almadia kube undo deployment/web -n shop
   almadia kube undo namespace/shop --from s3://backups/prod --yes
+  almadia kube undo release/web -n shop --yes
   almadia kube undo crd/widgets.example.com --yes
   almadia kube undo configmap/settings -n shop --to-time 2h --yes")]
 pub(crate) struct KubeUndoArguments {
@@ -101,6 +104,14 @@ pub(super) struct CommonArguments {
     /// object uses it. If the API server cannot read them, it fails to list their resource. Can be repeated.
     #[arg(long, value_name = "FORMAT")]
     pub assume_readable: Vec<String>,
+    /// Undo although the API server appears to keep related objects in another store (--etcd-servers-overrides). Those
+    /// objects do not come back, and references to owners among them are dropped.
+    #[arg(long)]
+    pub allow_partial: bool,
+    /// List every Kubernetes object and whole diffs, instead of ten objects with the same action and reason. JSON output
+    /// always lists every object.
+    #[arg(long)]
+    pub full: bool,
     /// How long written Kubernetes objects must stay before the command ends [default: 5s, or 20s if a controller may
     /// still be deleting].
     #[arg(long, value_name = "TIME", value_parser = almadia_client::parse::duration)]
@@ -150,11 +161,31 @@ impl UndoArguments {
 }
 
 impl KubeUndoArguments {
+    /// The key of the object or Helm release. A custom kind that is called `release` has precedence over Helm.
+    async fn key(&self, source: &HistorySource<'_>) -> Result<Bytes, CommandError> {
+        let (kind, name) = self.object.kind_and_name()?;
+        let kind = kind.to_lowercase();
+        let release = self
+            .object
+            .layout()
+            .key(ObjectKey::new(RELEASES, Some(self.object.namespace()), name));
+        let is_unknown = |error: &CommandError| {
+            error
+                .to_string()
+                .contains(&KindError::Unknown(kind.clone()).to_string())
+        };
+        match (&*kind, self.object.key(source).await) {
+            ("release.helm.sh" | "releases.helm.sh", _) => Ok(release.into()),
+            ("release" | "releases", Err(error)) if is_unknown(&error) => Ok(release.into()),
+            (_, key) => key,
+        }
+    }
+
     pub(super) async fn request(&self, source: &HistorySource<'_>) -> Result<UndoRequest<'_>, CommandError> {
         let layout = self.object.layout();
         Ok(UndoRequest {
             subject: UndoSelection::Object(NamedObject {
-                key: self.object.key(source).await?,
+                key: self.key(source).await?,
                 has_dependents: !self.no_dependents,
                 is_deletion_only: false,
             }),

@@ -65,7 +65,7 @@ impl KeyPlan {
                     continue;
                 }
                 Some(written) => {
-                    reporter.retract(written);
+                    reporter.retract(&step, written);
                     CHANGED_AGAIN
                 }
                 None => CHANGED,

@@ -5,8 +5,10 @@
 
 mod apply;
 mod arguments;
+mod copy;
 mod keys;
 mod kubernetes;
+mod overview;
 mod plan;
 mod report;
 mod request;
@@ -25,12 +27,14 @@ use almadia_client::key_range::KeyRange;
 use almadia_client::output::tell_line;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{RangeRequest, ResponseHeader};
+use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use crate::history::diff::printable;
 use crate::source::{HistoryPoint, HistorySource};
 pub(crate) use arguments::KubeUndoArguments;
 pub use arguments::UndoArguments;
+use copy::{CopyFile, CopySection, EarlierState};
 use keys::KeyPlan;
 use kubernetes::undo_point::UndoPointFinder;
 use kubernetes::{ObjectPlan, UndoTarget};
@@ -39,7 +43,7 @@ use report::Reporter;
 pub(crate) use report::shell_word;
 use request::{UndoRequest, UndoSelection};
 use saved::{PlanFile, SavedPlan};
-use spool::Spool;
+use spool::{Spool, SpoolWriter};
 use state::StateBuilder;
 use step::{UndoAction, UndoPolicy, UndoStep};
 
@@ -83,19 +87,18 @@ async fn execute<'a>(
         )));
     }
     source.restrict_to(cluster, header.cluster_id).await?;
+    saved::remove_expired();
     let mut undo = UndoRun {
+        cluster_id: header.cluster_id,
         file: PlanFile::new(request.identity(header.cluster_id)),
-        reporter: Reporter::new(output, arguments.yes),
+        reporter: Reporter::new(output, arguments.yes, arguments.full),
         request,
         cluster,
         source,
     };
-    let (point, plan) = undo.choose_revisions(header.revision).await?;
+    let (mut origin, plan) = undo.choose_revisions(header.revision).await?;
     undo.reject_later_deletion(&plan, header.revision).await?;
-    if let UndoSelection::Object(named) = &mut undo.request.subject {
-        named.has_dependents &= !plan.is_object_only;
-    }
-    let mut work = undo.work(point, &plan).await?;
+    let mut work = undo.work(&mut origin, &plan).await?;
     let command = match arguments.yes {
         true => undo.apply(&mut work, plan, header.revision).await?,
         false => undo.show(&mut work, &plan)?,
@@ -144,6 +147,7 @@ struct UndoRun<'a> {
     request: UndoRequest<'a>,
     cluster: &'a Cluster,
     source: HistorySource<'a>,
+    cluster_id: u64,
     file: PlanFile,
     reporter: Reporter,
 }
@@ -153,7 +157,7 @@ impl UndoRun<'_> {
     async fn choose_revisions(
         &mut self,
         current_revision: i64,
-    ) -> Result<(HistoryPoint, SavedPlan), CommandError> {
+    ) -> Result<(EarlierState, SavedPlan), CommandError> {
         let arguments = self.request.common;
         let saved = self.file.load().filter(|saved| {
             let is_wanted = !arguments.replan && arguments.plan_revision.is_none();
@@ -162,8 +166,9 @@ impl UndoRun<'_> {
                 && saved.is_continued(arguments.yes, now_ms())
         });
         if let Some(saved) = saved {
+            self.narrow(saved.is_object_only);
             let resolved = self
-                .resolve(RequestedPoint::Revision(saved.to_revision), saved.timeline)
+                .locate(RequestedPoint::Revision(saved.to_revision), saved.timeline)
                 .await;
             // With another flag, such as --from, the same words would make a new plan.
             let point = resolved.inspect_err(|_| {
@@ -181,12 +186,14 @@ impl UndoRun<'_> {
         }
         let mut is_object_only = false;
         let point = match (self.source.undo_target(&arguments.point), &self.request.subject) {
-            (Ok(Some(target)), _) => self.resolve(target, None).await?,
+            (Ok(Some(target)), _) => self.locate(target, None).await?,
             (Ok(None), UndoSelection::Object(named)) => {
                 let moment = self.search(current_revision).find(named).await?;
                 is_object_only = !moment.is_deletion;
+                self.narrow(is_object_only);
                 self.reporter.notes.extend(moment.notes);
-                self.resolve(RequestedPoint::Revision(moment.revision), moment.timeline)
+                self.reporter.text_notes.extend(moment.recent);
+                self.locate(RequestedPoint::Revision(moment.revision), moment.timeline)
                     .await?
             }
             (Ok(None), UndoSelection::Keys(_)) => return Err(arguments::no_point()),
@@ -195,16 +202,51 @@ impl UndoRun<'_> {
                 return Err(bad.into_error(nearest));
             }
         };
+        let (to_time_ms, timeline) = match &point {
+            EarlierState::History(point) => (point.time_ms, point.timeline()),
+            EarlierState::Copy(_) => (0, None),
+        };
         let plan = SavedPlan {
-            to_revision: point.revision,
-            to_time_ms: point.time_ms,
-            timeline: point.timeline(),
+            to_revision: point.revision(),
+            to_time_ms,
+            timeline,
             plan_revision: arguments.plan_revision.unwrap_or(current_revision),
             is_object_only,
             is_started: false,
             saved_at_ms: now_ms(),
         };
         Ok((point, plan))
+    }
+
+    /// Leaves out the dependents of the named object if only a change of it is undone.
+    fn narrow(&mut self, is_object_only: bool) {
+        if let UndoSelection::Object(named) = &mut self.request.subject {
+            named.has_dependents &= !is_object_only;
+        }
+    }
+
+    fn copy_file(&self, to_revision: i64) -> Option<CopyFile> {
+        let identity = self.request.selection_identity(self.cluster_id);
+        Some(CopyFile::new(&saved::state_directory()?, identity, to_revision))
+    }
+
+    /// Finds the target in the history, or else in the copy of a plan that was shown.
+    async fn locate(
+        &mut self,
+        target: RequestedPoint,
+        timeline: Option<u32>,
+    ) -> Result<EarlierState, CommandError> {
+        let resolved = self.resolve(target, timeline).await;
+        if let (Err(_), RequestedPoint::Revision(revision), HistorySource::Live(_)) =
+            (&resolved, target, &self.source)
+            && let Some(file) = self.copy_file(revision)
+            && let Some(copy) = file.load()?
+        {
+            let note = "The history is compacted, so the values are those that were saved with the plan.";
+            self.reporter.notes.push(note.to_owned());
+            return Ok(EarlierState::Copy(Box::new(copy)));
+        }
+        resolved.map(EarlierState::History)
     }
 
     fn search(&self, revision: i64) -> UndoPointFinder<'_> {
@@ -277,8 +319,15 @@ impl UndoRun<'_> {
         Ok(excluded)
     }
 
-    async fn work(&mut self, point: HistoryPoint, plan: &SavedPlan) -> Result<PlannedWrites, CommandError> {
-        let excluded = self.excluded(point).await?;
+    async fn work(
+        &mut self,
+        origin: &mut EarlierState,
+        plan: &SavedPlan,
+    ) -> Result<PlannedWrites, CommandError> {
+        let excluded = match origin {
+            EarlierState::History(point) => self.excluded(*point).await?,
+            EarlierState::Copy(_) => Vec::new(),
+        };
         let (request, source) = (&self.request, &self.source);
         let mut rules = UndoPolicy {
             deletes_created: request.keys.delete_created,
@@ -291,13 +340,9 @@ impl UndoRun<'_> {
         let (keys, goal) = match &request.subject {
             UndoSelection::Object(named) => (None, Some(UndoTarget::Named(named.clone()))),
             UndoSelection::Keys(range) => {
-                let mut state = StateBuilder::new();
-                source
-                    .state(point, range, None, &mut |pair| state.push(pair))
-                    .await?;
                 let mut comparison = RangeComparison {
                     range: range.clone(),
-                    state: state.finish()?,
+                    state: earlier_keys(source, origin, range).await?,
                     written: revisions::written_keys(source, range, &request.keys.written_in).await?,
                     excluded,
                     layout: request.layout.clone(),
@@ -309,7 +354,7 @@ impl UndoRun<'_> {
                     has_keys,
                 } = comparison.with(self.cluster, plan.plan_revision).await?;
                 if !has_keys {
-                    return Err(no_match(range, point));
+                    return Err(no_match(range, plan.to_revision));
                 }
                 (
                     Some(KeyPlan { comparison, steps }),
@@ -326,9 +371,15 @@ impl UndoRun<'_> {
             .max();
         rules.plan_revision = last_written.unwrap_or(plan.plan_revision);
         let objects = match goal {
-            Some(goal) => Some(ObjectPlan::new(source, self.cluster, request, point, goal, rules).await?),
+            Some(goal) => Some(ObjectPlan::new(source, self.cluster, request, origin, goal, rules).await?),
             None => None,
         };
+        self.reporter.notes.extend(
+            objects
+                .as_ref()
+                .and_then(|objects| objects.warning)
+                .map(str::to_owned),
+        );
         Ok(PlannedWrites { keys, objects })
     }
 
@@ -348,7 +399,37 @@ impl UndoRun<'_> {
                 "The plan could not be saved ({error}), so only the command below applies exactly this plan."
             ));
         }
+        if let HistorySource::Live(_) = self.source {
+            self.reporter.text_notes.push(match self.save_copy(work, plan) {
+        Ok(file) => format!(
+            "Even after a compaction, --yes applies this plan here for {} minutes, and the command below until {}.\n\
+                     Its values, including any secrets, are kept in {}.",
+            saved::SHOWN_MS_MAX / 60_000, format_time(plan.saved_at_ms + saved::STARTED_MS_MAX), file.path.display()),
+        Err(error) => format!(
+            "This plan expires with the next compaction, under Kubernetes within minutes, because its values \
+                     were not saved: {error}."),
+    });
+        }
         Ok(Some(self.request.apply_command(plan)))
+    }
+
+    fn save_copy(&self, work: &mut PlannedWrites, plan: &SavedPlan) -> Result<CopyFile, CommandError> {
+        if !self.request.keys.written_in.is_empty() {
+            return Err(CommandError::failed("--written-in needs the history itself"));
+        }
+        let file = self
+            .copy_file(plan.to_revision)
+            .ok_or_else(|| CommandError::failed("there is no home directory"))?;
+        file.save(plan.plan_revision, |copy| {
+            if let Some(keys) = &mut work.keys {
+                keys.comparison.state.seek(0)?;
+                while let Some(pair) = keys.comparison.state.read()? {
+                    copy.push(CopySection::EarlierKeys, &pair)?;
+                }
+            }
+            work.objects.iter().try_for_each(|objects| objects.save(copy))
+        })?;
+        Ok(file)
     }
 
     /// Applies the plan. Returns the command that reverses it, if anything was written.
@@ -389,6 +470,12 @@ impl UndoRun<'_> {
             outcome.map_err(|error| stopped(&error, reporter.write_count()))?;
         }
         self.file.remove();
+        // After a conflict or a failure, the copy may have the only remaining version of a key.
+        if !self.reporter.is_incomplete()
+            && let Some(file) = self.copy_file(plan.to_revision)
+        {
+            file.remove();
+        }
         Ok(self.reverse_command(work))
     }
 
@@ -396,9 +483,12 @@ impl UndoRun<'_> {
         let exact = self.request.reverse_command(&self.reporter)?;
         match (&self.request.subject, &work.objects) {
             // Only Kubernetes can remove the objects together with what its controllers have made for them.
-            (UndoSelection::Object(named), Some(objects)) if objects.has_restored(&named.key) => {
-                let note = "Deleting the object again also deletes dependents that are created later.";
-                self.reporter.notes.push(note.to_owned());
+            (_, Some(objects)) if objects.has_restored_target() => {
+                let note =
+                    "Deleting the namespace again also deletes the objects that are created in it later.";
+                self.reporter
+                    .notes
+                    .extend(self.request.is_namespace().then(|| note.to_owned()));
                 self.request.delete_command()
             }
             // Deleting such a namespace would also delete the objects that this undo has not touched.
@@ -428,11 +518,32 @@ impl UndoRun<'_> {
     }
 }
 
-fn no_match(range: &KeyRange, point: HistoryPoint) -> CommandError {
+/// Reads the state of a range at the target revision.
+async fn earlier_keys(
+    source: &HistorySource<'_>,
+    origin: &mut EarlierState,
+    range: &KeyRange,
+) -> Result<Spool<KeyValue>, CommandError> {
+    match origin {
+        EarlierState::Copy(copy) => Ok(std::mem::replace(
+            &mut copy.earlier_keys,
+            SpoolWriter::new().finish()?,
+        )),
+        EarlierState::History(point) => {
+            let mut state = StateBuilder::new();
+            source
+                .state(*point, range, None, &mut |pair| state.push(pair))
+                .await?;
+            state.finish()
+        }
+    }
+}
+
+fn no_match(range: &KeyRange, revision: i64) -> CommandError {
     CommandError::failed(format!(
         "no key matches {}, neither at revision {} nor now; check the spelling{}, or find the point with 'almadia history'",
         printable(&range.key),
-        point.revision,
+        revision,
         if range.end.is_empty() {
             ", add --prefix"
         } else {

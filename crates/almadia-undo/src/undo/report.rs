@@ -8,6 +8,7 @@ use almadia_client::global::Output;
 use almadia_client::output::{insert_bytes, print_on};
 use serde_json::{Map, json};
 
+use super::overview::ObjectOverview;
 use super::saved::SavedPlan;
 use super::step::{UndoAction, UndoStep};
 use crate::history::diff::printable;
@@ -37,11 +38,14 @@ pub(super) struct Reporter {
     pub verified_revision: Option<i64>,
     /// Notes for the summary.
     pub notes: Vec<String>,
+    /// Lines for the summary that only text output has.
+    pub text_notes: Vec<String>,
+    overview: ObjectOverview,
 }
 
 impl Reporter {
     /// Creates a reporter for applied writes if `is_applied`, otherwise for a plan.
-    pub fn new(output: Output, is_applied: bool) -> Self {
+    pub fn new(output: Output, is_applied: bool, is_full: bool) -> Self {
         Self {
             output,
             is_applied,
@@ -50,6 +54,8 @@ impl Reporter {
             has_leases: false,
             verified_revision: None,
             notes: Vec::new(),
+            text_notes: Vec::new(),
+            overview: ObjectOverview::new(is_full || output != Output::Text),
         }
     }
 
@@ -63,12 +69,18 @@ impl Reporter {
         self.counts[..=UndoAction::Delete as usize].iter().sum()
     }
 
+    /// Whether a key is in conflict or has failed.
+    pub fn is_incomplete(&self) -> bool {
+        self.count(UndoAction::Conflict) + self.count(UndoAction::Fail) > 0
+    }
+
     /// Decrements the count for a key that is about to be reported again.
-    pub fn retract(&mut self, action: UndoAction) {
+    pub fn retract(&mut self, step: &UndoStep, action: UndoAction) {
+        self.overview.retract(step, action);
         self.counts[action as usize] -= 1;
     }
 
-    /// Prints a step, with the revision that wrote it. Values are never printed.
+    /// Prints a step, with the revision that wrote it. Only the diff of a Kubernetes object shows values.
     pub fn step(&mut self, step: &UndoStep, revision: Option<i64>) -> Result<(), CommandError> {
         self.counts[step.action() as usize] += 1;
         self.revisions.extend(revision);
@@ -76,6 +88,9 @@ impl Reporter {
         if !step.advice.is_empty() && !self.notes.contains(&step.advice) {
             self.notes.push(step.advice.clone());
         }
+        let Some(details) = self.overview.add(step) else {
+            return Ok(());
+        };
         let action = WORDS[step.action() as usize][0];
         let mut text = format!("{action:<9}{}", printable(&step.key));
         let mut object = Map::from_iter([
@@ -88,7 +103,7 @@ impl Reporter {
             text += &format!(" ({})", printable(step.reason.as_bytes()));
             object.insert("reason".to_owned(), step.reason.clone().into());
         }
-        print_on(self.output, &(text + "\n"), &object.into()).map(drop)
+        print_on(self.output, &(text + "\n" + &details), &object.into()).map(drop)
     }
 
     /// Prints the summary with the command that applies the plan or reverses the undo, and returns the exit code.
@@ -101,7 +116,7 @@ impl Reporter {
         let column = if self.is_applied { 3 } else { 2 };
         let shown = Vec::from_iter(shown.map(|(_, (words, count))| format!("{count} {}", words[column])));
         let point = almadia_archive::point::format_point(plan.to_revision, plan.to_time_ms);
-        let is_incomplete = self.count(UndoAction::Conflict) + self.count(UndoAction::Fail) > 0;
+        let is_incomplete = self.is_incomplete();
         let (title, field, introduction) = match self.is_applied {
             true => (
                 if is_incomplete {
@@ -118,8 +133,9 @@ impl Reporter {
                 "Nothing was written. To apply this plan, repeat the command with --yes, or run:",
             ),
         };
-        let mut lines = vec![format!("{title} to {point}: {}.", shown.join(", "))];
-        lines.extend(self.notes.iter().cloned());
+        let mut lines = self.overview.lines(|action| WORDS[action as usize][0]);
+        lines.push(format!("{title} to {point}: {}.", shown.join(", ")));
+        lines.extend(self.notes.iter().chain(&self.text_notes).cloned());
         lines.push(match &command {
             Some(command) => format!("{introduction}\n  {command}\n"),
             None if is_incomplete => "Nothing was written.\n".to_owned(),

@@ -6,6 +6,7 @@ use almadia_client::key_range::{KeyRange, prefix_end};
 use almadia_kube::{Layout, NAMESPACES, ObjectKey};
 
 use super::arguments::{CommonArguments, KUBERNETES_PREFIX, KeyOptions};
+use super::kubernetes::helm::RELEASES;
 use super::kubernetes::{NamedObject, registry};
 use super::report::{Reporter, shell_word};
 use super::revisions;
@@ -62,6 +63,17 @@ impl UndoRequest<'_> {
         self.object().is_some_and(|object| object.resource == NAMESPACES)
     }
 
+    /// Whether the subject is a Helm release.
+    pub fn is_release(&self) -> bool {
+        self.object().is_some_and(|object| object.resource == RELEASES)
+    }
+
+    /// Identifies the runs that select the same keys on the same cluster.
+    pub fn selection_identity(&self, cluster_id: u64) -> String {
+        let has_dependents = matches!(&self.subject, UndoSelection::Object(named) if named.has_dependents);
+        format!("{cluster_id:x} {has_dependents}: {}", self.command(&[]))
+    }
+
     /// Identifies the runs that share a plan: those with the same cluster, keys, source and point.
     pub fn identity(&self, cluster_id: u64) -> String {
         let point = &self.common.point;
@@ -115,6 +127,11 @@ impl UndoRequest<'_> {
     pub fn delete_command(&self) -> Option<String> {
         self.object().map(|object| match self.is_namespace() {
             true => format!("kubectl delete namespace {}", shell_word(object.name.as_bytes())),
+            false if self.is_release() => {
+                let [name, namespace] = [object.name, object.namespace.unwrap_or_default()]
+                    .map(|word| shell_word(word.as_bytes()));
+                format!("helm uninstall {name} -n {namespace}")
+            }
             false => format!("kubectl delete {}", operands(object)),
         })
     }
@@ -142,6 +159,7 @@ impl UndoRequest<'_> {
             ),
             (common.live_leases == LiveLeasePolicy::Overwrite, OVERWRITE_LEASES),
             (common.overwrite, "--overwrite"),
+            (common.allow_partial, "--allow-partial"),
             (
                 matches!(&self.subject, UndoSelection::Object(named) if !named.has_dependents),
                 "--no-dependents",

@@ -11,9 +11,9 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 /// Maximum age of a displayed plan that `--yes` applies. An older plan is recomputed.
-const SHOWN_MS_MAX: u64 = 15 * 60_000;
+pub(super) const SHOWN_MS_MAX: u64 = 15 * 60_000;
 /// Maximum age at which an interrupted undo is resumed.
-const STARTED_MS_MAX: u64 = 24 * 3_600_000;
+pub(super) const STARTED_MS_MAX: u64 = 24 * 3_600_000;
 
 /// The revisions that determine a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +43,28 @@ impl SavedPlan {
     }
 }
 
+/// The directory of saved plans, or `None` if there is no home directory.
+pub(super) fn state_directory() -> Option<PathBuf> {
+    let state_home = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
+    let state_home = state_home.filter(|path| path.is_absolute());
+    let state_home = state_home.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
+    state_home.map(|path| path.join("almadia/undo"))
+}
+
+/// Deletes the files of plans that have expired.
+pub(super) fn remove_expired() {
+    let entries = state_directory().and_then(|directory| std::fs::read_dir(directory).ok());
+    for entry in entries.into_iter().flatten().flatten() {
+        let age = entry
+            .metadata()
+            .and_then(|metadata| metadata.modified())
+            .map(|time| time.elapsed());
+        if matches!(age, Ok(Ok(age)) if age.as_millis() > STARTED_MS_MAX.into()) {
+            let _ = std::fs::remove_file(entry.path());
+        }
+    }
+}
+
 /// The file for the plan of one command on one cluster.
 pub(super) struct PlanFile {
     /// The state directory, or `None` if there is no home directory.
@@ -54,11 +76,8 @@ pub(super) struct PlanFile {
 impl PlanFile {
     /// Locates the plan file in the user's state directory, without opening it.
     pub fn new(identity: String) -> Self {
-        let state_home = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
-        let state_home = state_home.filter(|path| path.is_absolute());
-        let state_home = state_home.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
         Self {
-            directory: state_home.map(|path| path.join("almadia/undo")),
+            directory: state_directory(),
             identity,
         }
     }
@@ -84,20 +103,11 @@ impl PlanFile {
         })
     }
 
-    /// Replaces the file atomically, and deletes the files of plans that have expired.
+    /// Replaces the file atomically.
     pub fn save(&self, plan: &SavedPlan) -> io::Result<()> {
         let missing = || io::Error::other("there is no home directory");
         let (directory, path) = self.directory.as_ref().zip(self.path()).ok_or_else(missing)?;
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-        for entry in std::fs::read_dir(directory)?.flatten() {
-            let age = entry
-                .metadata()
-                .and_then(|metadata| metadata.modified())
-                .map(|time| time.elapsed());
-            if matches!(age, Ok(Ok(age)) if age.as_millis() > STARTED_MS_MAX.into()) {
-                let _ = std::fs::remove_file(entry.path());
-            }
-        }
         let saved = json!({
             "identity": self.identity,
             "to_revision": plan.to_revision,

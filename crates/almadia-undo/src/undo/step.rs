@@ -58,6 +58,12 @@ pub(super) struct UndoStep {
     /// Advice for the user, which the summary deduplicates.
     #[prost(string, tag = "11")]
     pub advice: String,
+    /// The kind of a Kubernetes object.
+    #[prost(string, optional, tag = "12")]
+    pub kind: Option<String>,
+    /// Lines that text output shows below the step, escaped for a terminal.
+    #[prost(string, repeated, tag = "13")]
+    pub details: Vec<String>,
 }
 
 /// The values of `--expired-leases`.
@@ -126,6 +132,7 @@ impl UndoStep {
         Self {
             action: action.into(),
             value: Bytes::new(),
+            details: Vec::new(),
             reason: reason.to_owned(),
             ..self
         }

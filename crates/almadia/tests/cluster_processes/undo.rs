@@ -3,6 +3,7 @@
 mod by_name;
 mod model;
 mod namespace;
+mod plans;
 mod reading;
 mod snapshots;
 

@@ -2,9 +2,11 @@
 
 use std::collections::HashMap;
 
-use almadia_kube::{DEFINITIONS, DecodeError, NAMESPACES, decode, edit, hide_bookkeeping};
+use almadia_kube::{DEFINITIONS, DecodeError, NAMESPACES, copy_field, decode, edit, hide_bookkeeping};
 use bytes::Bytes;
 use serde_json::{Value, json};
+
+use super::observed;
 
 /// The fields of the metadata that mark an object for deletion.
 const DELETION_FIELDS: [&str; 2] = ["deletionTimestamp", "deletionGracePeriodSeconds"];
@@ -21,13 +23,27 @@ const CONTROLLER_FIELDS: [(&str, &str); 3] = [
     ("/spec", "finalizers"),
 ];
 
-/// Whether two values have the same content from a user's point of view. Undecodable values must be identical.
-pub(super) fn is_same(one: &[u8], other: &[u8]) -> bool {
-    one == other || content(one).is_some_and(|one| Some(one) == content(other))
+/// Whether `new` has the content of `old` from a user's point of view. Undecodable values must be identical.
+pub(super) fn is_same(old: &[u8], new: &[u8]) -> bool {
+    old == new || contents(old, new).is_some_and(|[old, new]| old == new)
 }
 
-fn content(value: &[u8]) -> Option<Value> {
-    let mut object = decode(value).ok()?;
+/// Decodes two versions of an object without the fields that controllers have written.
+pub(super) fn contents(old: &[u8], new: &[u8]) -> Option<[Value; 2]> {
+    let (old, new) = (decode(old).ok()?, decode(new).ok()?);
+    let ignored = observed::fields(&old, &new);
+    Some([old, new].map(|object| content(object, &ignored)))
+}
+
+fn content(mut object: Value, ignored: &[observed::FieldPath]) -> Value {
+    for (name, parents) in ignored.iter().filter_map(|path| path.split_last()) {
+        if let Some(Value::Object(fields)) = parents
+            .iter()
+            .try_fold(&mut object, |parent, name| parent.get_mut(name))
+        {
+            fields.remove(*name);
+        }
+    }
     let uid = object["metadata"]["uid"].clone();
     visit_uids(&mut object, &mut Vec::new(), &mut |_, field| {
         if *field == uid {
@@ -43,7 +59,31 @@ fn content(value: &[u8]) -> Option<Value> {
         }
     }
     hide_bookkeeping(&mut object);
-    Some(object)
+    object
+}
+
+/// The field at a path of JSON names; null if there is none.
+pub(super) fn at<'a>(object: &'a Value, path: &[&str]) -> &'a Value {
+    path.iter().fold(object, |parent, name| &parent[name])
+}
+
+/// The items of a list; none for any other value.
+pub(super) fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The content of a string; empty for any other value.
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// The UIDs that an object contains, including its own.
+pub(super) fn uids(mut object: Value) -> Vec<String> {
+    let mut uids = Vec::new();
+    visit_uids(&mut object, &mut Vec::new(), &mut |_, uid| {
+        uids.push(text(uid).to_owned())
+    });
+    uids
 }
 
 /// The field at a JSON pointer; null if there is none.
@@ -54,17 +94,26 @@ pub(super) fn field(value: &[u8], pointer: &str) -> Value {
     field.unwrap_or_default()
 }
 
-/// Visits string fields whose names end in `uid`, such as a Job's `controller-uid` labels. Skips user data.
+/// Whether a string may be a UID: its field's name says so, or it is a label or an annotation in the form of a UUID.
+fn is_uid(path: &[String], value: &str) -> bool {
+    let [.., parent, name] = path else {
+        return path
+            .last()
+            .is_some_and(|name| name.to_ascii_lowercase().ends_with("uid"));
+    };
+    let [parent, name] = [parent, name].map(|name| name.to_ascii_lowercase());
+    let is_label = ["labels", "matchlabels", "selector", "annotations"].contains(&&*parent);
+    // A name that was derived from a UID does not change with it.
+    name.ends_with("uid")
+        || parent.ends_with("uids")
+        || is_label && !name.ends_with("name") && value.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+}
+
+/// Visits the strings that may be UIDs, such as a Job's `controller-uid` labels. Skips user data.
 fn visit_uids(value: &mut Value, path: &mut Vec<String>, visit: &mut impl FnMut(&[String], &mut Value)) {
     let children: Vec<(String, &mut Value)> = match value {
         _ if path[..] == ["data"] => return,
-        Value::String(_)
-            if path
-                .last()
-                .is_some_and(|name| name.to_ascii_lowercase().ends_with("uid")) =>
-        {
-            return visit(path, value);
-        }
+        Value::String(text) if is_uid(path, text) => return visit(path, value),
         Value::Object(fields) => fields
             .iter_mut()
             .map(|(name, child)| (name.clone(), child))
@@ -90,6 +139,12 @@ impl ObjectEditor {
     /// Sets a field, or removes it.
     pub fn set(&mut self, path: &[&str], value: Option<Value>) -> Result<(), DecodeError> {
         self.0 = edit(&self.0, path, value.as_ref())?.into();
+        Ok(())
+    }
+
+    /// Takes a field from another version of the object.
+    pub fn copy(&mut self, path: &[&str], source: &[u8]) -> Result<(), DecodeError> {
+        self.0 = copy_field(&self.0, source, path)?.into();
         Ok(())
     }
 

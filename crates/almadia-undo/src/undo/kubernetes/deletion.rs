@@ -8,6 +8,7 @@ pub(super) struct ObjectWrite {
     pub revision: i64,
     /// The key's create revision, or 0 for a removal.
     pub create_revision: i64,
+    pub version: i64,
     pub phase: ObjectPhase,
     /// Whether the object was marked for deletion before this write.
     pub was_terminating: bool,
@@ -20,6 +21,8 @@ pub(super) struct ObjectWrite {
     pub timeline: Option<u32>,
     /// The time and the author, for display.
     pub origin: String,
+    /// The time and a description of a change or of the start of a deletion; empty for any other write.
+    pub summary: String,
     /// Notices about missing history between this write and the next.
     pub notices: Vec<String>,
 }
@@ -29,7 +32,7 @@ pub(super) struct ObjectWrite {
 pub(super) enum ObjectPhase {
     #[default]
     Active,
-    /// The object has a `deletionTimestamp`.
+    /// The object has a `deletionTimestamp`, or is the record of a Helm release that is being uninstalled.
     Terminating,
     /// The object is encrypted at rest.
     Unreadable,
@@ -44,6 +47,22 @@ pub(super) struct ObjectHistory {
 }
 
 impl ObjectHistory {
+    /// Finds the mark of an uninstall in the history of an encrypted Helm record. Helm writes a release's last record twice
+    /// to deploy it, so a third write that directly precedes the removal is the mark.
+    pub fn infer_uninstall(&mut self) {
+        if let [.., mark, last] = &mut self.writes[..]
+            && (mark.phase, last.phase) == (ObjectPhase::Unreadable, ObjectPhase::Removed)
+            && mark.version > 2
+        {
+            mark.phase = ObjectPhase::Terminating;
+        }
+    }
+
+    /// Whether the last write left the object marked or removed.
+    pub fn ends_deleted(&self) -> bool {
+        self.writes.last().is_some_and(is_deleting)
+    }
+
     /// The first write of the latest deletion or change, and whether it is a deletion. `current` is the modification
     /// revision of the object that exists now, if any. `None` if the history misses that write.
     pub fn latest(&self, current: Option<i64>, includes_changes: bool) -> Option<(&ObjectWrite, bool)> {

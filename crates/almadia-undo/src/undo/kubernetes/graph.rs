@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 
+use super::helm;
 use super::inventory::Inventory;
 
 type Edges<'a> = HashMap<&'a Bytes, Vec<&'a Bytes>>;
@@ -17,19 +18,21 @@ pub(super) struct OwnerGraph<'a> {
 }
 
 impl<'a> OwnerGraph<'a> {
-    /// Builds the graph, ignoring references to objects that are not in `state`.
-    pub fn new(state: &'a Inventory) -> Self {
+    /// Builds the graph, ignoring references to objects that are not in `state`. The objects of a Helm release that
+    /// are missing in `later` count as dependents of its last record.
+    pub fn new(state: &'a Inventory, later: &Inventory) -> Self {
         let by_uid: HashMap<_, _> = state
             .iter()
             .filter_map(|entry| Some((entry.uid()?, &entry.key)))
             .collect();
-        let mut graph = Self::default();
+        let (mut graph, records) = (Self::default(), helm::last_records(state));
         for entry in state.iter() {
             let owners = Vec::from_iter(
                 entry
                     .owners()
                     .iter()
-                    .filter_map(|owner| by_uid.get(&*owner.uid).copied()),
+                    .filter_map(|owner| by_uid.get(&*owner.uid).copied())
+                    .chain(entry.implicit_owner.iter().filter(|key| state.get(key).is_some())),
             );
             let containers = entry.containers.iter().filter(|key| state.get(key).is_some());
             for parent in containers.chain(owners.iter().copied()) {
@@ -37,6 +40,11 @@ impl<'a> OwnerGraph<'a> {
                 graph.children.entry(parent).or_default().push(&entry.key);
             }
             graph.owners.insert(&entry.key, owners);
+            if let Some(record) = entry.release.as_ref().and_then(|role| records.get(&role.release))
+                && !later.is_intact(&entry.key)
+            {
+                graph.children.entry(&record.key).or_default().push(&entry.key);
+            }
         }
         graph
     }

@@ -1,4 +1,4 @@
-//! Assigns new UIDs to restored owners, and updates their dependents' owner references.
+//! Assigns new UIDs to restored owners, and updates all references to them.
 //!
 //! The garbage collector caches a deleted owner's UID in `absentOwnerCache` and never looks it up again, so it deletes
 //! any dependent that refers to that UID, even if the owner has been restored. See `isDangling` in
@@ -11,13 +11,15 @@ use almadia_kube::{DecodeError, NAMESPACES, OwnerReference};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 
+use super::amend::{Amendment, Amendments};
 use super::content::{self, ObjectEditor};
-use super::inventory::Entry;
+use super::inventory::{CLAIMS, Entry, VOLUMES};
 use super::planner::{ObjectDecision, ObjectDecisions, Planner, WritePurpose};
+use super::volumes;
 use crate::undo::step::{UndoAction, UndoStep};
 
 /// Resources that keep their UIDs: volumes are bound to claim UIDs, and signed tokens contain service account UIDs.
-const PINNED_RESOURCES: [&str; 2] = ["persistentvolumeclaims", "serviceaccounts"];
+const PINNED_RESOURCES: [&str; 2] = [CLAIMS, "serviceaccounts"];
 
 const RENEWED_ADVICE: &str =
     "Restored owners get new UIDs, because the garbage collector remembers the old ones as deleted.";
@@ -28,6 +30,7 @@ const RETAINED_ADVICE: &str = "Some owners keep their UIDs, because encrypted ob
 pub(super) struct UidAssignments<'a> {
     planner: &'a Planner,
     pub verdicts: ObjectDecisions<'a>,
+    amendments: Amendments<'a>,
     /// The new UIDs by key.
     pub renewed: HashMap<&'a Bytes, String>,
     /// Restored objects that may be affected by a stale entry in the garbage collector's `absentOwnerCache`.
@@ -37,9 +40,11 @@ pub(super) struct UidAssignments<'a> {
 impl<'a> UidAssignments<'a> {
     /// Assigns UIDs that are unique to this plan's `revision`, and adds writes to update surviving dependents.
     pub fn new(planner: &'a Planner, revision: i64) -> Result<Self, CommandError> {
+        let (verdicts, amendments) = planner.verdicts()?;
         let mut links = Self {
             planner,
-            verdicts: planner.verdicts()?,
+            verdicts,
+            amendments,
             renewed: HashMap::new(),
             retained: HashSet::new(),
         };
@@ -79,17 +84,57 @@ impl<'a> UidAssignments<'a> {
                 links.retained.insert(key);
             }
         }
-        for current in planner.current.iter() {
-            if let Some(version) = links.survivor(current)? {
-                links
-                    .verdicts
-                    .insert(&current.key, ObjectDecision::Write(WritePurpose::Relink, version));
-            }
-        }
+        links.relink()?;
         Ok(links)
     }
 
-    /// Returns the version to write if the object's reference to a restored owner is stale or was removed.
+    /// Adds writes for the existing objects whose references are outdated.
+    fn relink(&mut self) -> Result<(), CommandError> {
+        for current in self.planner.current.iter() {
+            if let Some(version) = self.survivor(current)? {
+                self.amendments
+                    .entry(&current.key)
+                    .or_default()
+                    .keep_observed(version, current)?;
+                self.verdicts
+                    .insert(&current.key, ObjectDecision::Write(WritePurpose::Relink, version));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether this run restores the object or cancels its deletion, or has done so.
+    fn is_restored(&self, key: &Bytes) -> bool {
+        match self.verdicts.get(key) {
+            Some(ObjectDecision::Write(WritePurpose::Restore | WritePurpose::Cancel, _)) => true,
+            _ => self
+                .planner
+                .written
+                .get(key)
+                .is_some_and(|(purpose, _)| *purpose != WritePurpose::Revert),
+        }
+    }
+
+    /// Returns the key of the object that a UID in `holder` refers to, and its UID after the plan, if that is another one.
+    fn successor(&self, holder: &Entry, uid: &str) -> Result<Option<(&'a Bytes, &str)>, CommandError> {
+        let Some(key) = self.planner.keys_by_uid.get(uid) else {
+            return Ok(None);
+        };
+        let Some(new) = self.uid_of(key).filter(|new| *new != uid) else {
+            return Ok(None);
+        };
+        // A claim of the same name may have another volume.
+        if holder.resource == VOLUMES
+            && let volume = holder.object()?
+            && volume["spec"]["claimRef"]["uid"] == uid
+            && volumes::bound_claim(self.planner, &self.verdicts, &volume)?.is_none()
+        {
+            return Ok(None);
+        }
+        Ok(Some((key, new)))
+    }
+
+    /// Returns the version to write if the object's reference to a restored object is stale or was removed.
     fn survivor(&self, current: &'a Entry) -> Result<Option<&'a Entry>, CommandError> {
         let (planner, key) = (self.planner, &current.key);
         let is_written = matches!(self.verdicts.get(key), Some(ObjectDecision::Write(..)));
@@ -100,13 +145,7 @@ impl<'a> UidAssignments<'a> {
             planner
                 .keys_by_uid
                 .get(&owner.uid)
-                .filter(|key| match self.verdicts.get(key) {
-                    Some(ObjectDecision::Write(WritePurpose::Restore | WritePurpose::Cancel, _)) => true,
-                    _ => planner
-                        .written
-                        .get(*key)
-                        .is_some_and(|(purpose, _)| *purpose != WritePurpose::Revert),
-                })
+                .filter(|key| self.is_restored(key))
         };
         // The collector removes the reference from a dependent that has another owner, or that is orphaned.
         let is_dropped = |key| !current.owners().iter().any(|owner| restored(owner) == Some(key));
@@ -122,12 +161,16 @@ impl<'a> UidAssignments<'a> {
         {
             return Ok(Some(earlier));
         }
-        let is_outdated = |owner: &OwnerReference| {
-            restored(owner)
-                .and_then(|key| self.uid_of(key))
-                .is_some_and(|uid| uid != owner.uid)
-        };
-        Ok(current.owners().iter().any(is_outdated).then_some(current))
+        for uid in current.uids()? {
+            if let Some((target, _)) = self.successor(current, uid)?
+                && target != key
+                && (self.is_restored(target)
+                    || current.resource == VOLUMES && planner.selected.contains(target))
+            {
+                return Ok(Some(current));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the object's UID once the plan is applied. Existing objects always keep their UIDs.
@@ -149,7 +192,7 @@ impl<'a> UidAssignments<'a> {
             |entry: &'a Entry| entry.is_encrypted() && entry.name == owner.name && exists(&entry.key);
         match planner.keys_by_uid.get(&owner.uid) {
             Some(key) => !exists(key),
-            None => scope.range == super::registry(&scope.layout) && !planner.earlier.iter().any(may_be_it),
+            None => scope.is_unrestricted() && !planner.earlier.iter().any(may_be_it),
         }
     }
 
@@ -157,7 +200,12 @@ impl<'a> UidAssignments<'a> {
     pub fn step(&self, purpose: WritePurpose, entry: &Entry) -> Result<UndoStep, CommandError> {
         let (key, current) = (&entry.key, self.planner.current.get(&entry.key));
         let absent = Vec::from_iter(entry.owners().iter().filter(|owner| self.is_absent(owner)));
-        let value = match self.rewrite(ObjectEditor(entry.value()?), entry, &absent) {
+        let (unchanged, uids) = (Amendment::default(), self.replacements(entry)?);
+        let amendment = self.amendments.get(key).unwrap_or(&unchanged);
+        let value = match amendment
+            .apply(entry)?
+            .and_then(|editor| self.rewrite(editor, entry, &absent, &uids))
+        {
             Ok(value) => value,
             Err(error) => {
                 return Ok(UndoStep::new(
@@ -167,24 +215,34 @@ impl<'a> UidAssignments<'a> {
                 ));
             }
         };
+        let relinked = match entry.owners() {
+            [] => "links it to the restored object",
+            _ => "links it to its restored owner",
+        };
         let remarks = [
             (purpose == WritePurpose::Cancel, "cancels its deletion"),
-            (purpose == WritePurpose::Relink, "links it to its restored owner"),
+            (purpose == WritePurpose::Relink, relinked),
             (
                 purpose != WritePurpose::Cancel && entry.is_terminating(),
                 "without its deletion mark",
             ),
             (self.renewed.contains_key(key), "with a new UID"),
+            (
+                self.is_token_void(entry, &uids),
+                "gets a new token because its account was created again",
+            ),
         ];
         let remarks = remarks
             .into_iter()
             .filter(|(applies, _)| *applies)
-            .map(|(_, text)| text.to_owned());
+            .map(|(_, text)| text.to_owned())
+            .chain(amendment.remarks.iter().cloned());
         let lost = absent
             .iter()
             .map(|owner| format!("without its owner {}/{}, which is gone", owner.kind, owner.name));
         let advice = match self.retained.contains(key) {
             true => RETAINED_ADVICE,
+            false if !amendment.advice.is_empty() => &amendment.advice,
             false if self.renewed.contains_key(key) && entry.resource != "pods" => RENEWED_ADVICE,
             false => "",
         };
@@ -205,11 +263,39 @@ impl<'a> UidAssignments<'a> {
         })
     }
 
+    /// Maps the outdated UIDs in a version to those after the plan.
+    fn replacements<'b>(&'b self, entry: &'b Entry) -> Result<HashMap<&'b str, &'b str>, CommandError> {
+        // A revert takes some fields from the current version.
+        let (mut uids, current) = (HashMap::new(), self.planner.current.get(&entry.key));
+        for version in current.into_iter().chain([entry]) {
+            for uid in version.uids()? {
+                uids.extend(self.successor(version, uid)?.map(|(_, new)| (&**uid, new)));
+            }
+        }
+        // An object always follows its own key, even if another object has the same UID.
+        uids.extend(entry.uid().zip(self.uid_of(&entry.key)));
+        uids.retain(|old, new| old != new);
+        Ok(uids)
+    }
+
+    /// Whether the object is a token that was signed for an earlier UID of its service account.
+    fn is_token_void(&self, entry: &Entry, uids: &HashMap<&str, &str>) -> bool {
+        let account = entry
+            .implicit_owner
+            .as_ref()
+            .filter(|_| entry.resource == "secrets");
+        account.is_some()
+            && uids
+                .keys()
+                .any(|uid| self.planner.keys_by_uid.get(*uid) == account)
+    }
+
     fn rewrite(
         &self,
         mut editor: ObjectEditor,
         entry: &Entry,
         absent: &[&OwnerReference],
+        uids: &HashMap<&str, &str>,
     ) -> Result<Bytes, DecodeError> {
         let Ok(metadata) = &entry.metadata else {
             return Ok(editor.0);
@@ -222,16 +308,12 @@ impl<'a> UidAssignments<'a> {
                 absent.iter().any(|owner| item["uid"] == owner.uid)
             })?;
         }
-        let owners = metadata
-            .owners
-            .iter()
-            .filter_map(|owner| Some((&owner.uid, self.planner.keys_by_uid.get(&owner.uid)?)));
-        let uids = owners
-            .chain([(&metadata.uid, &entry.key)])
-            .filter_map(|(old, key)| Some((&**old, self.uid_of(key)?)));
-        let uids: HashMap<_, _> = uids.filter(|(old, new)| old != new).collect();
         if !uids.is_empty() {
-            editor.replace_uids(&uids)?;
+            editor.replace_uids(uids)?;
+        }
+        if self.is_token_void(entry, uids) {
+            // The token controller fills in a missing token.
+            editor.set(&["data", "token"], None)?;
         }
         // Many controllers ignore an update unless the generation grows.
         if let Some(current) = self.planner.current.get(&entry.key)

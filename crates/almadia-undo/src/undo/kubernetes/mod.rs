@@ -1,21 +1,32 @@
 //! Undoes changes to Kubernetes objects, whether they are selected by name or by key.
 //!
-//! `undo_point` finds the target revision, `graph` selects objects, `planner` chooses actions, `links` assigns UIDs,
-//! `order` sorts the writes and `settle` applies them. Memory use depends on the object count, not on value sizes.
+//! `undo_point` finds the target revision, `graph` selects objects, `planner` chooses actions, `amend` adapts the
+//! objects to the cluster, `links` assigns UIDs, `order` sorts the writes and `settle` applies them. Memory use depends
+//! on the object count, not on value sizes.
 
+mod addresses;
+mod amend;
+mod changes;
 mod content;
 mod deletion;
+mod exclusive;
 mod graph;
+pub(super) mod helm;
 mod inventory;
+mod jobs;
 mod links;
+mod observed;
 mod order;
+mod overrides;
 mod planner;
+mod pools;
 mod readable;
 mod round;
 mod settle;
 #[cfg(test)]
 mod tests;
 pub(super) mod undo_point;
+mod volumes;
 
 use std::collections::BTreeSet;
 
@@ -23,24 +34,26 @@ use almadia_archive::point::RequestedPoint;
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::{KeyRange, prefix_range};
-use almadia_kube::{Layout, Metadata};
+use almadia_kube::{Kind, Layout, Metadata, OwnerReference};
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use super::apply::is_denied;
+use super::copy::{CopySection, CopyWriter, EarlierState};
 use super::request::UndoRequest;
 use super::revisions::visit_changes;
 use super::spool::Spool;
 use super::step::{UndoPolicy, UndoStep};
 use super::{current_header, single};
-use crate::source::{HistoryPoint, HistorySource};
-use inventory::{Entry, Inventory, ObjectScope};
+use crate::source::HistorySource;
+use helm::HelmRelease;
+use inventory::{CLAIMS, Entry, Inventory, ObjectScope, SERVICES, VOLUMES};
 use planner::{Planner, WritePurpose};
 use round::RestoreRound;
 
 /// A note on what is not restored, printed with every namespace plan.
-pub(super) const LIMITS: &str = "Only the objects come back. Volumes and load balancers that were really deleted are gone, a \
-    Service IP or node port that was given to another Service now conflicts with it, and containers start anew.";
+pub(super) const LIMITS: &str = "Only the objects come back. Volumes and load balancers that were really deleted are gone, \
+    and containers start anew.";
 
 /// An object that the user selected by name.
 #[derive(Clone, Debug)]
@@ -66,6 +79,8 @@ pub(super) struct ObjectPlan {
     /// The revision of the planner's current state.
     revision: i64,
     round: RestoreRound,
+    /// A warning that the plan may be incomplete.
+    pub warning: Option<&'static str>,
 }
 
 /// Returns the range that contains all of the API server's keys.
@@ -81,6 +96,14 @@ pub(super) fn is_object(layout: &Layout, pair: &KeyValue) -> bool {
             .is_some_and(|object| object.resource != "events")
         && (almadia_kube::is_object(&pair.value)
             || Metadata::parse(&pair.value).is_ok_and(|metadata| !metadata.uid.is_empty()))
+}
+
+/// The kind of an owner, unless it is a custom one.
+fn built_in_kind(owner: &OwnerReference) -> Option<&'static Kind> {
+    let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
+    Kind::built_in()
+        .iter()
+        .find(|kind| kind.group == group && kind.kind == owner.kind)
 }
 
 impl UndoTarget {
@@ -102,12 +125,12 @@ impl UndoTarget {
 }
 
 impl ObjectPlan {
-    /// Plans restoring the objects to `point`.
+    /// Plans restoring the objects to their earlier state.
     pub async fn new(
         source: &HistorySource<'_>,
         cluster: &Cluster,
         request: &UndoRequest<'_>,
-        point: HistoryPoint,
+        origin: &mut EarlierState,
         goal: UndoTarget,
         rules: UndoPolicy,
     ) -> Result<Self, CommandError> {
@@ -116,39 +139,49 @@ impl ObjectPlan {
             Err(error) if is_denied(&error) => request.range(),
             outcome => outcome.map(|_| registry(&layout))?,
         };
-        let mut scope = ObjectScope {
+        let scope = ObjectScope {
+            // A release can have objects in any namespace.
+            namespaces: (!request.is_release()).then(BTreeSet::new),
+            has_all_services: false,
             layout,
             range,
-            namespaces: Some(BTreeSet::new()),
         };
-        match &goal {
-            UndoTarget::Keys(keys) => scope.widen(keys),
-            UndoTarget::Named(named) => scope.widen([&named.key]),
-        };
-        let (mut planner, mut revision) = loop {
-            let earlier = Inventory::load(source, point, &scope).await?;
-            let (planned, revision) = load_live(cluster, &scope, rules.plan_revision).await?;
-            let planner = Planner::new(goal.clone(), rules, earlier, planned);
-            if !scope.widen(&planner.selected) {
-                break (planner, revision);
-            }
-        };
-        if goal
+        let (mut planner, mut revision) = load_planner(source, cluster, origin, scope, goal, rules).await?;
+        if planner
+            .goal
             .named_key()
             .is_some_and(|key| planner.earlier.get(key).is_none())
         {
             return Err(CommandError::failed(format!(
                 "{} did not exist at revision {}; check the name and the namespace, or give another point with --to-time",
                 request.describe(),
-                point.revision
+                origin.revision()
             )));
         }
         catch_up(cluster, &mut planner.current, &mut revision).await?;
+        if let Some(record) = planner
+            .goal
+            .named_key()
+            .and_then(|key| planner.earlier.get(key)?.release.as_ref())
+            && request.is_release()
+        {
+            record
+                .release
+                .reject_newer_records(&planner.earlier, &planner.current)?;
+        }
+        let has_dependents = matches!(&planner.goal, UndoTarget::Named(named) if named.has_dependents);
+        let is_broad = has_dependents && (request.is_namespace() || request.is_release());
+        // A copy has too few objects for this check, which its plan has passed.
+        let warning = match request.common.allow_partial || matches!(origin, EarlierState::Copy(_)) {
+            true => None,
+            false => overrides::check(cluster, &planner, is_broad).await?,
+        };
         planner.barred = readable::retired(cluster, &planner, &request.common.assume_readable).await?;
         Ok(Self {
             round: RestoreRound::plan(&mut planner, revision)?,
             planner,
             revision,
+            warning,
         })
     }
 
@@ -157,9 +190,59 @@ impl ObjectPlan {
         &mut self.round.steps
     }
 
-    /// Whether this run has created the object.
-    pub fn has_restored(&self, key: &Bytes) -> bool {
-        matches!(self.planner.written.get(key), Some((WritePurpose::Restore, _)))
+    /// Saves the versions that determine the plan: those of the selected objects and of the objects that they refer to.
+    pub fn save(&self, copy: &mut CopyWriter) -> Result<(), CommandError> {
+        let (planner, mut keys) = (&self.planner, self.planner.selected.clone());
+        for entry in planner.selected.iter().filter_map(|key| planner.earlier.get(key)) {
+            let referenced = entry
+                .uids()?
+                .iter()
+                .filter_map(|uid| planner.keys_by_uid.get(uid));
+            keys.extend(referenced.chain(&entry.containers).cloned());
+            if entry.resource == CLAIMS {
+                keys.insert(
+                    planner
+                        .earlier
+                        .scope
+                        .key(VOLUMES, None, &volumes::volume_name(entry)?),
+                );
+            }
+        }
+        // Encrypted objects decide whether owners keep their UIDs.
+        keys.extend(
+            planner
+                .earlier
+                .iter()
+                .filter(|entry| entry.is_encrypted())
+                .map(|entry| entry.key.clone()),
+        );
+        for key in keys {
+            for (section, state) in [
+                (CopySection::EarlierObjects, &planner.earlier),
+                (CopySection::PlannedObjects, &planner.planned),
+            ] {
+                let missing = || {
+                    Ok(KeyValue {
+                        key: key.clone(),
+                        ..KeyValue::default()
+                    })
+                };
+                copy.push(section, &state.get(&key).map_or_else(missing, Entry::pair)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether this run has restored the named object or release.
+    pub fn has_restored_target(&self) -> bool {
+        self.planner
+            .goal
+            .named_key()
+            .is_some_and(|key| match self.planner.written.get(key) {
+                Some((WritePurpose::Restore, _)) => true,
+                Some(_) => self.planner.planned.get(key).is_some_and(helm::is_marked),
+                None => false,
+            })
     }
 
     async fn replan(&mut self, cluster: &Cluster) -> Result<(), CommandError> {
@@ -182,6 +265,49 @@ impl ObjectPlan {
         Ok(changed
             .iter()
             .any(|key| should_stay(key) && !planner.current.is_intact(key)))
+    }
+}
+
+/// Reads the states, and widens the scope until it has all dependents. Also returns the revision of the current state.
+async fn load_planner(
+    source: &HistorySource<'_>,
+    cluster: &Cluster,
+    origin: &mut EarlierState,
+    mut scope: ObjectScope,
+    mut goal: UndoTarget,
+    rules: UndoPolicy,
+) -> Result<(Planner, i64), CommandError> {
+    match &goal {
+        UndoTarget::Keys(keys) => scope.widen(keys),
+        UndoTarget::Named(named) => scope.widen([&named.key]),
+    };
+    loop {
+        let earlier = match origin {
+            EarlierState::History(point) => Inventory::load(source, *point, &scope).await?,
+            EarlierState::Copy(copy) => Inventory::read(&mut copy.earlier_objects, &scope)?,
+        };
+        let live_scope = ObjectScope {
+            has_all_services: earlier.of(SERVICES).next().is_some(),
+            ..scope.clone()
+        };
+        let (current, revision) = load_live(cluster, &live_scope, rules.plan_revision).await?;
+        let mut planned = current.clone();
+        if let EarlierState::Copy(copy) = origin
+            && copy.plan_revision == rules.plan_revision
+        {
+            planned.record_all(&mut copy.planned_objects)?;
+        }
+        if let UndoTarget::Named(named) = &mut goal
+            && let Some(release) = HelmRelease::named(&scope.layout, &named.key)
+            && let Some(record) = helm::last_records(&earlier).get(&release)
+        {
+            named.key = record.key.clone();
+        }
+        let mut planner = Planner::new(goal.clone(), rules, earlier, planned);
+        planner.current = current;
+        if !scope.widen(&planner.selected) {
+            return Ok((planner, revision));
+        }
     }
 }
 

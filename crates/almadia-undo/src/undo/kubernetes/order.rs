@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use super::inventory::{Entry, is_container};
+use super::inventory::{Entry, SERVICES, VOLUMES, is_container};
 
 /// An object's position in the plan. The sort order is the write order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,9 @@ pub(super) fn place(objects: &[&Entry], keys_by_uid: &HashMap<String, Bytes>) ->
         entry
             .owners()
             .iter()
-            .filter_map(|owner| indexes.get(keys_by_uid.get(&owner.uid)?).copied())
+            .filter_map(|owner| keys_by_uid.get(&owner.uid))
+            .chain(&entry.implicit_owner)
+            .filter_map(|key| indexes.get(key).copied())
             .collect()
     };
     let mut owners = Vec::from_iter(objects.iter().map(owners_of));
@@ -115,7 +117,8 @@ fn own_stage(entry: &Entry) -> u32 {
     match &*entry.resource {
         resource if is_container(resource) || entry.is_automatic() => CONTAINER_STAGE,
         _ if has_hidden_owner(entry) => DEPENDENT_STAGE + DEPTH_MAX + 1,
-        "services/specs" | "ingress" => SERVICE_STAGE,
+        // A volume that appears before its claim is released, and may be erased.
+        SERVICES | "ingress" | VOLUMES => SERVICE_STAGE,
         // "controllers" are ReplicationControllers.
         "deployments" | "statefulsets" | "daemonsets" | "replicasets" | "controllers" | "cronjobs"
         | "jobs" | "pods" => WORKLOAD_STAGE,

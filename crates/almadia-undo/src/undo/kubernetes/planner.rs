@@ -6,13 +6,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use almadia_client::error::CommandError;
 use almadia_kube::{DEFINITIONS, DecodeError, NAMESPACES};
+use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
-use super::UndoTarget;
+use super::amend::{Amendments, amendments};
 use super::content::{self, field, is_finalized_by_controller};
 use super::graph::OwnerGraph;
-use super::inventory::{Entry, Inventory};
+use super::inventory::{CLAIMS, Entry, Inventory, SERVICES, VOLUMES};
 use super::readable::CrdVersions;
+use super::{UndoTarget, helm, jobs};
 use crate::undo::step::{
     CHANGED, CHANGED_AGAIN, CREATED_ADVICE, LOCK_ADVICE, LiveLeasePolicy, UndoAction, UndoPolicy, UndoStep,
 };
@@ -23,8 +25,8 @@ const ENCRYPTED_ADVICE: &str =
     "The owners of encrypted objects are unknown; 'almadia kube undo KIND/NAME' restores such an object.";
 /// Immutable fields that bind an object to another resource.
 const BINDINGS: [(&str, &str); 3] = [
-    ("persistentvolumeclaims", "volumeName"),
-    ("services/specs", "clusterIP"),
+    (CLAIMS, "volumeName"),
+    (SERVICES, "clusterIP"),
     ("pods", "nodeName"),
 ];
 
@@ -35,8 +37,10 @@ pub(super) enum WritePurpose {
     /// Cancels a deletion that is in progress.
     Cancel,
     Revert,
-    /// Updates a surviving dependent's reference to its restored owner.
+    /// Updates a surviving object's references to restored ones.
     Relink,
+    /// Removes the failures that a deletion has caused from the status of a Job.
+    Resume,
 }
 
 /// The planner's decision for one object.
@@ -48,6 +52,24 @@ pub(super) enum ObjectDecision<'a> {
 
 /// The decisions by key. Objects with nothing to report are omitted.
 pub(super) type ObjectDecisions<'a> = BTreeMap<&'a Bytes, ObjectDecision<'a>>;
+
+impl ObjectDecision<'_> {
+    /// Whether the object is written or deleted.
+    pub fn is_write(&self) -> bool {
+        match self {
+            Self::Write(..) => true,
+            Self::Step(step) => step.is_write(),
+        }
+    }
+}
+
+/// The versions of one resource that are written.
+pub(super) fn writes<'a>(verdicts: &ObjectDecisions<'a>, resource: &str) -> impl Iterator<Item = &'a Entry> {
+    verdicts.values().filter_map(move |verdict| match verdict {
+        ObjectDecision::Write(_, entry) if entry.resource == resource => Some(*entry),
+        _ => None,
+    })
+}
 
 /// The inputs from which a plan is computed.
 pub(super) struct Planner {
@@ -64,6 +86,8 @@ pub(super) struct Planner {
     pub keys_by_uid: HashMap<String, Bytes>,
     /// The objects that this run has restored, with the purpose and revision of their last write.
     pub written: HashMap<Bytes, (WritePurpose, i64)>,
+    /// The earlier objects, with the changes that this run made when it wrote them.
+    intended: Inventory,
     /// The objects that must not be written, each with a step that gives the reason.
     pub barred: HashMap<Bytes, UndoStep>,
 }
@@ -71,7 +95,7 @@ pub(super) struct Planner {
 impl Planner {
     /// Creates a planner and selects the objects to undo. The current state is initialized from `planned`.
     pub fn new(goal: UndoTarget, rules: UndoPolicy, earlier: Inventory, planned: Inventory) -> Self {
-        let graph = OwnerGraph::new(&earlier);
+        let graph = OwnerGraph::new(&earlier, &planned);
         let selected = match &goal {
             UndoTarget::Keys(keys) => keys.clone(),
             UndoTarget::Named(named) => graph.select(&named.key, &planned, named.has_dependents),
@@ -88,6 +112,7 @@ impl Planner {
             keys_by_uid: uids.collect(),
             current: planned.clone(),
             written: HashMap::new(),
+            intended: earlier.clone(),
             barred: HashMap::new(),
             goal,
             rules,
@@ -98,8 +123,44 @@ impl Planner {
         }
     }
 
-    /// Decides the action for every selected object.
-    pub fn verdicts(&self) -> Result<ObjectDecisions<'_>, CommandError> {
+    /// Adds the UIDs of the current objects to `keys_by_uid`.
+    pub fn index_current_uids(&mut self) {
+        let uids = self
+            .current
+            .iter()
+            .filter_map(|entry| Some((entry.uid()?.to_owned(), entry.key.clone())));
+        self.keys_by_uid.extend(uids);
+    }
+
+    /// Records that this run has applied a step.
+    pub fn record_write(
+        &mut self,
+        step: &UndoStep,
+        purpose: WritePurpose,
+        revision: i64,
+    ) -> Result<(), CommandError> {
+        let key = Bytes::copy_from_slice(&step.key);
+        if !matches!(purpose, WritePurpose::Relink | WritePurpose::Resume) {
+            self.written.insert(key.clone(), (purpose, revision));
+        } else if let Some((intended, current)) = self.intended.get(&key).zip(self.current.get(&key))
+            && !content::is_same(&intended.value()?, &current.value()?)
+        {
+            // The object still differs from its earlier version.
+            return Ok(());
+        }
+        if step.value.is_empty() {
+            return Ok(());
+        }
+        self.intended.record(&KeyValue {
+            key,
+            value: step.value.clone(),
+            version: 1,
+            ..KeyValue::default()
+        })
+    }
+
+    /// Decides the action for every selected object, and the changes to the versions that are written.
+    pub fn verdicts(&self) -> Result<(ObjectDecisions<'_>, Amendments<'_>), CommandError> {
         let mut verdicts = ObjectDecisions::new();
         for key in &self.selected {
             let verdict = match (self.earlier.get(key), self.current.get(key)) {
@@ -108,17 +169,53 @@ impl Planner {
                 (Some(earlier), Some(current)) if !current.is_terminating() => {
                     self.judge_existing(earlier, current)?
                 }
+                // The restored Job has finished and expired.
+                (Some(earlier), _)
+                    if self.written.contains_key(key)
+                        && !self.was_being_emptied(earlier)
+                        && jobs::has_ttl(earlier)? =>
+                {
+                    None
+                }
                 (Some(earlier), current) => Some(self.judge_lost(earlier, current)?),
             };
             verdicts.extend(verdict.map(|verdict| (key, verdict)));
         }
-        while let steps = self.unsupported(&verdicts)?
-            && !steps.is_empty()
-        {
-            verdicts.extend(steps);
-        }
         verdicts.extend(self.possible_dependents());
-        Ok(verdicts)
+        loop {
+            let (mut skipped, amendments) = (self.unsupported(&verdicts)?, amendments(self, &verdicts)?);
+            for (key, amendment) in &amendments {
+                if let Some(reason) = &amendment.objection {
+                    skipped.insert(
+                        key,
+                        ObjectDecision::Step(UndoStep::new(key, UndoAction::Skip, reason)),
+                    );
+                }
+            }
+            if skipped.is_empty() {
+                return Ok((verdicts, amendments));
+            }
+            verdicts.extend(skipped);
+        }
+    }
+
+    /// The current objects of one resource that the plan neither writes nor deletes.
+    pub fn untouched<'a>(
+        &'a self,
+        verdicts: &ObjectDecisions<'_>,
+        resource: &str,
+    ) -> impl Iterator<Item = &'a Entry> {
+        self.current
+            .of(resource)
+            .filter(|entry| !verdicts.get(&entry.key).is_some_and(ObjectDecision::is_write))
+    }
+
+    /// Whether the object's namespace or definition was being deleted when the plan was made.
+    pub fn was_being_emptied(&self, entry: &Entry) -> bool {
+        entry
+            .containers
+            .iter()
+            .any(|key| self.planned.get(key).is_some_and(Entry::is_terminating))
     }
 
     /// The version of an object that exists after the plan is applied, and is not being deleted.
@@ -183,7 +280,9 @@ impl Planner {
                     "its kubelet is stopping it; repeat the command when it is gone",
                 )
             }
-            Some(current) if irreversible(earlier, current)?.is_some() => {
+            Some(current)
+                if irreversible(earlier, current)?.is_some() || is_bound_since(earlier, current)? =>
+            {
                 Ok(ObjectDecision::Write(WritePurpose::Cancel, current))
             }
             Some(_) => Ok(ObjectDecision::Write(WritePurpose::Cancel, earlier)),
@@ -193,7 +292,7 @@ impl Planner {
     fn judge_existing<'a>(
         &self,
         earlier: &'a Entry,
-        current: &Entry,
+        current: &'a Entry,
     ) -> Result<Option<ObjectDecision<'a>>, CommandError> {
         let (key, old, new) = (&earlier.key, earlier.value()?, current.value()?);
         let step = |action, reason: &str| UndoStep::new(key, action, reason);
@@ -207,7 +306,10 @@ impl Planner {
         {
             return Ok(Some(ObjectDecision::Write(WritePurpose::Cancel, earlier)));
         }
-        let is_same = content::is_same(&old, &new);
+        if jobs::has_lost_pods(self, earlier, current)? {
+            return Ok(Some(ObjectDecision::Write(WritePurpose::Resume, current)));
+        }
+        let is_same = content::is_same(&self.intended.get(key).unwrap_or(earlier).value()?, &new);
         if let Some((purpose, revision)) = self.written.get(key) {
             // Controllers fill in restored objects and scale their dependents, which loses nothing.
             let is_edited =
@@ -225,7 +327,8 @@ impl Planner {
             step(UndoAction::Keep, "only its status or bookkeeping differs").advising(OVERWRITE_ADVICE)
         } else if let Some(step) = self.obstacle(earlier) {
             step
-        } else if !self.rules.overwrites && !self.goal.reverts(earlier, current) {
+        } else if !self.rules.overwrites && !self.goal.reverts(earlier, current) && !helm::is_marked(current)
+        {
             let is_newcomer = self.planned.get(key).is_none() && earlier.uid() != current.uid();
             match is_newcomer && !earlier.is_automatic() && earlier.owners().is_empty() {
                 true => step(UndoAction::Conflict, CHANGED),
@@ -259,7 +362,7 @@ impl Planner {
             "leases" if self.rules.live_leases == LiveLeasePolicy::Skip => {
                 Some(skip("a Lease is left to its holder").advising(LOCK_ADVICE))
             }
-            "ranges" => Some(skip("the API server maintains it")),
+            "ranges" | "ipaddresses" => Some(skip("the API server maintains it")),
             _ => self.barred.get(&entry.key).cloned(),
         }
     }
@@ -268,7 +371,7 @@ impl Planner {
     fn obstacle(&self, earlier: &Entry) -> Option<UndoStep> {
         let is_named = self.goal.named_key() == Some(&earlier.key);
         let reason = match &earlier.metadata {
-            Ok(_) if earlier.is_regenerated => "its controller creates a new one",
+            Ok(_) if earlier.is_regenerated => "it is left to its controller",
             Err(DecodeError::Encrypted { .. }) if earlier.resource == "pods" && !is_named => {
                 "it is encrypted at rest, and may belong to a controller"
             }
@@ -288,12 +391,17 @@ impl Planner {
             let ObjectDecision::Write(purpose, entry) = verdict else {
                 continue;
             };
-            let mut owners = entry
+            let owners = entry
                 .owners()
                 .iter()
                 .map(|owner| self.keys_by_uid.get(&owner.uid));
+            let implicit = entry
+                .implicit_owner
+                .iter()
+                .filter(|key| self.earlier.get(key).is_some());
+            let mut owners = owners.chain(implicit.map(Some)).peekable();
             let is_skipped = |key| self.selected.contains(key) && self.outcome(verdicts, key).is_none();
-            let is_orphan = owners.len() > 0 && owners.all(|owner| owner.is_some_and(is_skipped));
+            let is_orphan = owners.peek().is_some() && owners.all(|owner| owner.is_some_and(is_skipped));
             let mut reason = (is_orphan && *purpose != WritePurpose::Revert)
                 .then(|| "its owner is not restored".to_owned());
             for key in &entry.containers {
@@ -360,6 +468,20 @@ fn irreversible(earlier: &Entry, current: &Entry) -> Result<Option<String>, Comm
         .find(|(resource, _)| *resource == earlier.resource);
     Ok(binding.and_then(|(_, name)| {
         let [old, new] = [&old, &new].map(|value| field(value, &format!("/spec/{name}")));
-        (new.is_string() && old != new).then(|| format!("it now has another {name}, which cannot be changed"))
+        // A volume or a node that was assigned since is kept.
+        let is_kept = old.is_null() && *name != "clusterIP";
+        (new.is_string() && old != new && !is_kept)
+            .then(|| format!("it now has another {name}, which cannot be changed"))
     }))
+}
+
+/// Whether a claim or a volume was bound after the earlier version.
+fn is_bound_since(earlier: &Entry, current: &Entry) -> Result<bool, CommandError> {
+    let pointer = match &*earlier.resource {
+        CLAIMS => "/spec/volumeName",
+        VOLUMES => "/spec/claimRef/uid",
+        _ => return Ok(false),
+    };
+    let binding = field(&current.value()?, pointer);
+    Ok(binding.is_string() && binding != field(&earlier.value()?, pointer))
 }

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::prefix_range;
-use almadia_kube::{DecodeError, Kind, Metadata};
+use almadia_kube::{DecodeError, Kind, Metadata, is_same_key};
 use bytes::Bytes;
 use serde_json::Value;
 
@@ -32,7 +32,9 @@ pub(super) async fn retired(
     let (mut verdicts, mut skipped) = (HashMap::new(), HashMap::new());
     for entry in planner.selected.iter().filter_map(|key| planner.earlier.get(key)) {
         let format = format_of(&entry.resource, &entry.metadata);
-        let Some(format) = format.filter(|format| !assumed.iter().any(|name| name.trim() == *format)) else {
+        let Some(format) =
+            format.filter(|format| !assumed.iter().any(|name| is_same_key(name.trim(), format)))
+        else {
             continue;
         };
         let case = (&entry.resource, format);
@@ -95,7 +97,7 @@ async fn is_used(
         match pager.next().await {
             Ok(Some(pair)) => {
                 is_used = format_of(resource, &Metadata::parse(&pair.value))
-                    .map(|found| found == format)
+                    .map(|found| is_same_key(found, format))
                     .or(is_used);
             }
             Err(error) if !is_denied(&error) => return Err(error),

@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 
 use almadia_client::error::CommandError;
-use almadia_kube::DEFINITIONS;
+use almadia_kube::{DEFINITIONS, decode};
 use bytes::Bytes;
 
-use super::inventory::is_container;
+use super::inventory::{Entry, SERVICES, is_container};
 use super::links::UidAssignments;
-use super::order;
 use super::planner::{ObjectDecision, Planner, WritePurpose};
+use super::{addresses, changes, order, pools};
 use crate::undo::spool::{Spool, SpoolWriter};
 use crate::undo::step::{UndoAction, UndoStep};
 
@@ -22,6 +22,8 @@ const RETAINED_PAUSE_MS: u64 = 1000;
 /// The steps of one attempt to restore the earlier state.
 pub(super) struct RestoreRound {
     pub steps: Spool<UndoStep>,
+    /// The writes that reserve the addresses of Services. The steps are applied only if these succeed.
+    pub reservations: Vec<UndoStep>,
     pub has_writes: bool,
     pub purposes: HashMap<Bytes, WritePurpose>,
     /// Whether a controller may delete the written objects long after the write.
@@ -31,11 +33,7 @@ pub(super) struct RestoreRound {
 impl RestoreRound {
     /// Plans a round from the planner's current state, which was read at `revision`.
     pub fn plan(planner: &mut Planner, revision: i64) -> Result<Self, CommandError> {
-        let uids = planner
-            .current
-            .iter()
-            .filter_map(|entry| Some((entry.uid()?.to_owned(), entry.key.clone())));
-        planner.keys_by_uid.extend(uids);
+        planner.index_current_uids();
         let links = UidAssignments::new(planner, revision)?;
         let (mut steps, mut has_writes, mut is_exposed) =
             (SpoolWriter::new(), false, !links.retained.is_empty());
@@ -44,9 +42,15 @@ impl RestoreRound {
                 step.set_action(UndoAction::Fail);
             }
             has_writes |= step.is_write();
+            step.kind = planner
+                .current
+                .scope
+                .layout
+                .parse(&step.key)
+                .map(|object| object.kind_name());
             steps.push(&step.noting_archive_end(planner.rules.archive_end))
         };
-        let (mut objects, mut purposes) = (Vec::new(), HashMap::new());
+        let (mut objects, mut purposes, mut taken) = (Vec::new(), HashMap::new(), Vec::new());
         for (verdict, group) in links.verdicts.values().zip(1..) {
             match verdict {
                 ObjectDecision::Step(step) => push(UndoStep {
@@ -70,17 +74,19 @@ impl RestoreRound {
             // The controller that empties a namespace or a definition finishes its pass despite a cancellation.
             is_exposed |=
                 is_container(&entry.resource) && (purpose == WritePurpose::Cancel || entry.is_encrypted());
-            let step = links.step(purpose, entry)?;
+            let mut step = links.step(purpose, entry)?;
+            if entry.resource == SERVICES {
+                taken.extend(addresses::of_service(&decode(&step.value).unwrap_or_default()).into_keys());
+            }
+            if let (WritePurpose::Revert, Some(current)) = (purpose, planner.current.get(&entry.key))
+                && step.is_write()
+            {
+                step.details = changes::revert_lines(entry, current, &step.value)?;
+            }
             push(UndoStep {
                 stage: if step.frees_space { 0 } else { placement.stage },
                 group: placement.group,
-                pause_ms: if entry.resource == DEFINITIONS {
-                    DEFINITION_PAUSE_MS
-                } else if links.retained.contains(&entry.key) && !entry.owners().is_empty() {
-                    RETAINED_PAUSE_MS
-                } else {
-                    0
-                },
+                pause_ms: pause_ms(entry, &links),
                 ..step
             })?;
         }
@@ -88,9 +94,21 @@ impl RestoreRound {
         planner.keys_by_uid.extend(renewed);
         Ok(Self {
             steps: steps.finish()?,
+            reservations: pools::reservations(&planner.current, &taken)?,
             has_writes,
             purposes,
             is_exposed,
         })
+    }
+}
+
+/// The delay after the stage in which the object is written.
+fn pause_ms(entry: &Entry, links: &UidAssignments<'_>) -> u64 {
+    if entry.resource == DEFINITIONS {
+        DEFINITION_PAUSE_MS
+    } else if links.retained.contains(&entry.key) && !entry.owners().is_empty() {
+        RETAINED_PAUSE_MS
+    } else {
+        0
     }
 }

@@ -52,7 +52,8 @@ impl ObjectPlan {
             if self.round.is_exposed {
                 quiet = EXPOSED_QUIET;
             }
-            let is_complete = self.write(cluster, &mut reported, reporter).await?;
+            let is_complete = apply::reserve(cluster, &self.round.reservations).await?
+                && self.write(cluster, &mut reported, reporter).await?;
             is_settled = is_complete && self.watch(cluster, settle.unwrap_or(quiet)).await?;
             self.replan(cluster).await?;
         }
@@ -63,7 +64,7 @@ impl ObjectPlan {
             }
             match reported.get(&step.key) {
                 Some(_) if step.action() == UndoAction::Keep && step.advice.is_empty() => continue,
-                Some((action, _)) => reporter.retract(*action),
+                Some((action, _)) => reporter.retract(&step, *action),
                 None => {}
             }
             reporter.step(&step, None)?;
@@ -93,7 +94,7 @@ impl ObjectPlan {
             }
             let previous = reported.get(&key).copied();
             if let Some((action, _)) = previous {
-                reporter.retract(action);
+                reporter.retract(&step, action);
                 match step.action() {
                     UndoAction::Restore => "it was deleted again".clone_into(&mut step.reason),
                     _ => step.set_action(action),
@@ -107,10 +108,8 @@ impl ObjectPlan {
                     .barred
                     .insert(key.clone(), UndoStep::new(&key, UndoAction::Fail, &reason));
             }
-            if let Some(purpose) = purpose.filter(|purpose| *purpose != WritePurpose::Relink) {
-                planner
-                    .written
-                    .insert(key.clone(), (purpose, revision.unwrap_or(i64::MAX)));
+            if let Some(purpose) = purpose {
+                planner.record_write(&step, purpose, revision.unwrap_or(i64::MAX))?;
             }
             reported.insert(key, (step.action(), count));
             reporter.step(&step, revision)

@@ -1,20 +1,21 @@
 //! Finds the revision just before a named object's deletion or last change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use almadia_archive::point::format_point;
+use almadia_archive::point::{format_point, format_time};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::prefix_range;
-use almadia_kube::{Kind, Metadata, NAMESPACES, ObjectKey, OwnerReference};
+use almadia_kube::{Metadata, NAMESPACES, ObjectKey, OwnerReference};
 use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use super::deletion::{ObjectHistory, ObjectPhase, ObjectWrite};
-use super::inventory::{containers, is_container};
-use super::{NamedObject, content};
+use super::helm::{self, HelmRelease};
+use super::inventory::is_container;
+use super::{NamedObject, changes, content};
 use crate::history::render::author_text;
 use crate::source::pager::RangePager;
 use crate::source::{HistoryItem, HistoryQuery, HistorySource};
@@ -32,6 +33,8 @@ pub(in crate::undo) struct UndoPoint {
     pub is_deletion: bool,
     /// Notes on the change being undone, and on missing later history.
     pub notes: Vec<String>,
+    /// The lines that list the object's recent changes.
+    pub recent: Vec<String>,
 }
 
 /// Indicates that the object's latest event is not in the history. Contains the current object, if any.
@@ -63,10 +66,63 @@ impl UndoPointFinder<'_> {
     }
 
     async fn try_find(&self, named: &NamedObject) -> Result<Result<UndoPoint, EventNotFound>, CommandError> {
+        let Some(release) = HelmRelease::named(&self.request.layout, &named.key) else {
+            return self.find_in(named, self.history(&named.key).await?).await;
+        };
+        let Some(key) = self.last_record(&release).await? else {
+            return Ok(Err(EventNotFound(None)));
+        };
+        let mut history = self.history(&key).await?;
+        if !history.ends_deleted() {
+            return Ok(Err(EventNotFound(None)));
+        }
+        history.infer_uninstall();
+        let found = self.find_in(&NamedObject { key, ..*named }, history).await?;
+        Ok(found.map(|point| UndoPoint {
+            recent: Vec::new(),
+            ..point
+        }))
+    }
+
+    /// Returns the key of the last record of the release's latest installation.
+    async fn last_record(&self, release: &HelmRelease) -> Result<Option<Bytes>, CommandError> {
+        let (layout, mut records) = (&self.request.layout, BTreeMap::new());
+        for range in release.record_ranges(layout) {
+            let collect = |item: HistoryItem<'_>| {
+                let HistoryItem::Revision(revision) = item else {
+                    return;
+                };
+                for pair in revision.changes.iter().filter_map(|change| change.kv.as_ref()) {
+                    let Some(number) = release.record_number(layout, &pair.key) else {
+                        continue;
+                    };
+                    if pair.version == 1 {
+                        // The records that were deleted before belong to an earlier installation, or were pruned.
+                        records.retain(|_, (_, exists)| *exists);
+                    }
+                    records.insert(number, (Bytes::copy_from_slice(&pair.key), pair.version > 0));
+                }
+            };
+            self.scan(
+                HistoryQuery {
+                    values: false,
+                    ..query(&range, 0..=i64::MAX)
+                },
+                collect,
+            )
+            .await?;
+        }
+        Ok(records.pop_last().map(|(_, (key, _))| key))
+    }
+
+    async fn find_in(
+        &self,
+        named: &NamedObject,
+        history: ObjectHistory,
+    ) -> Result<Result<UndoPoint, EventNotFound>, CommandError> {
         let current = RangePager::new(self.cluster, &single(&named.key), self.revision, false)
             .next()
             .await?;
-        let history = self.history(&named.key).await?;
         let is_container = self
             .request
             .layout
@@ -91,6 +147,7 @@ impl UndoPointFinder<'_> {
         let gaps = later
             .flat_map(|write| &write.notices)
             .map(|notice| format!("Later changes may be missing: {notice}."));
+        let recent = changes::recent(&history, start);
         let (key, start) = match is_deletion {
             true => self.cause(&named.key, start).await?,
             false => (named.key.clone(), start.clone()),
@@ -105,6 +162,7 @@ impl UndoPointFinder<'_> {
             timeline: start.timeline,
             is_deletion,
             notes: [note].into_iter().chain(gaps).collect(),
+            recent,
         }))
     }
 
@@ -117,9 +175,10 @@ impl UndoPointFinder<'_> {
                 continue;
             };
             let mut parents = Vec::from_iter(
-                containers(&self.request.layout, object)
-                    .into_iter()
-                    .map(|key| (key, None)),
+                self.request
+                    .layout
+                    .parents(object)
+                    .map(|key| (Bytes::from(key), None)),
             );
             for owner in &start.owners {
                 parents.extend(
@@ -156,10 +215,7 @@ impl UndoPointFinder<'_> {
     ) -> Result<BTreeSet<Bytes>, CommandError> {
         let layout = &self.request.layout;
         let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
-        if let Some(kind) = Kind::built_in()
-            .iter()
-            .find(|kind| kind.group == group && kind.kind == owner.kind)
-        {
+        if let Some(kind) = super::built_in_kind(owner) {
             let object = ObjectKey::new(
                 &kind.resource,
                 namespace.filter(|_| kind.is_namespaced),
@@ -277,13 +333,17 @@ impl UndoPointFinder<'_> {
             },
         );
         CommandError::failed(match current.map(|pair| Metadata::parse(&pair.value)) {
+            _ if self.request.is_release() => format!(
+                "{object} is installed, or its uninstall is not in {place}: check the name and the namespace; \
+                 {other_source}give a point with --to-time. To undo an upgrade, use 'helm rollback'"
+            ),
             Some(Ok(metadata)) if metadata.is_terminating => format!(
                 "the deletion of {object} began before {place}: {other_source}add --to-time 1s to cancel it without \
                  restoring what is already gone"
             ),
             _ => format!(
                 "no {event} of {object} is in {place}: check the name and --kubernetes-prefix; {other_source}give a \
-                 point with --to-time"
+                 point with --to-time. A resource in the API server's --etcd-servers-overrides is in another store"
             ),
         })
     }
@@ -293,23 +353,40 @@ fn summarize(revision: &RevisionChanges, change: &KeyChange, timeline: Option<u3
     let (pair, previous) = (change.kv.as_ref()?, change.previous.as_ref());
     let metadata = Metadata::parse(&pair.value).ok();
     let before = previous.and_then(|previous| Metadata::parse(&previous.value).ok());
+    let is_marked = |metadata: &Metadata| metadata.is_terminating || helm::is_uninstalled(metadata);
     let phase = match &metadata {
         _ if pair.version == 0 => ObjectPhase::Removed,
         None => ObjectPhase::Unreadable,
-        Some(metadata) if metadata.is_terminating => ObjectPhase::Terminating,
+        Some(metadata) if is_marked(metadata) => ObjectPhase::Terminating,
         Some(_) => ObjectPhase::Active,
     };
-    let was_terminating = before.as_ref().is_some_and(|before| before.is_terminating);
+    let was_terminating = before.as_ref().is_some_and(is_marked);
     let metadata = metadata.or(before).unwrap_or_default();
+    let is_change =
+        pair.version > 1 && previous.is_none_or(|previous| !content::is_same(&previous.value, &pair.value));
+    let event = match phase {
+        _ if was_terminating => None,
+        ObjectPhase::Terminating | ObjectPhase::Removed => Some("deleted".to_owned()),
+        _ => {
+            is_change.then(|| changes::summary(previous.map_or(&[], |previous| &previous.value), &pair.value))
+        }
+    };
     Some(ObjectWrite {
         revision: revision.revision,
         create_revision: pair.create_revision,
         phase,
         was_terminating,
-        is_change: pair.version > 1
-            && previous.is_none_or(|previous| !content::is_same(&previous.value, &pair.value)),
+        is_change,
+        version: pair.version,
+        summary: event
+            .map(|event| format!("{}  {event}", format_time(revision.time_ms)))
+            .unwrap_or_default(),
+        owners: metadata
+            .token_account()
+            .into_iter()
+            .chain(metadata.owners)
+            .collect(),
         uid: metadata.uid,
-        owners: metadata.owners,
         timeline,
         origin: format!(
             "{} by {}",

@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use super::{UndoFixture, summary};
+use crate::deployment::failed;
 use serde_json::{Value, json};
 
 const DEPLOYMENT: &str = "/registry/deployments/shop/web";
@@ -98,4 +99,42 @@ async fn object_with_retired_encryption_key_is_not_restored() {
     );
     let lines = site.json(&format!("{undo} --assume-readable aesgcm:v1:old"), 0);
     assert_eq!(summary(&lines, &["restored"]), json!([1]));
+}
+
+/// The release returns as it was before Helm marked its last record, even if that record is encrypted.
+#[tokio::test]
+async fn uninstalled_release_comes_back() {
+    let site = UndoFixture::start(&[]).await;
+    let annotations = json!({"meta.helm.sh/release-name": "web", "meta.helm.sh/release-namespace": "shop"});
+    let member = json!({"metadata": {"annotations": annotations}}).to_string();
+    let undo = "kube undo release/web -n shop --assume-readable aesgcm:v1:key --settle 1ms";
+    for (prefix, last) in [("", 10), ("k8s:enc:aesgcm:v1:key:", 2)] {
+        let name = |number| format!("sh.helm.release.v1.web.v{number}");
+        let key = |number| format!("/registry/secrets/shop/{}", name(number));
+        let record = |number, status| {
+            format!(
+                "{prefix}{}",
+                json!({"metadata": {"name": name(number), "labels": {"status": status}}})
+            )
+        };
+        site.put("/registry/roles/other/web", &member).await;
+        for (number, status) in [
+            (last - 1, "superseded"),
+            (last, "pending-upgrade"),
+            (last, "deployed"),
+        ] {
+            site.put(&key(number), &record(number, status)).await;
+        }
+        assert!(failed(&site.run(undo)).contains("helm rollback"));
+        let installed = site.put(&key(last), &record(last, "uninstalling")).await - 1;
+        site.run_all(&["del /registry/roles/ --prefix", "del /registry/secrets/ --prefix"]);
+        let lines = site.json(&format!("{undo} --yes"), 0);
+        assert_eq!(
+            summary(&lines, &["restored", "to_revision", "undo_command"]),
+            json!([3, installed, "helm uninstall web -n shop"])
+        );
+        site.put(&key(last + 1), &record(last + 1, "deployed")).await;
+        assert!(failed(&site.run(&format!("{undo} --to-revision {installed}"))).contains("upgraded after"));
+        site.run_all(&["del /registry/ --prefix"]);
+    }
 }

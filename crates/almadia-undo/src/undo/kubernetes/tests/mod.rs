@@ -1,5 +1,7 @@
 //! Tests undo planning on small sets of objects, without a cluster.
 
+mod workloads;
+
 use almadia_kube::DEFINITIONS;
 use serde_json::{Value, json};
 
@@ -25,7 +27,7 @@ fn name(key: &[u8]) -> &str {
 }
 
 /// Builds an object from `PATH WORD…`, using its name as its UID. Each word is an owner, `!` (terminating), `?`
-/// (encrypted) or `FIELD.FIELD=JSON`.
+/// (encrypted) or `FIELD.FIELD=JSON`, where JSON may have single quotes.
 fn pair(line: &str) -> KeyValue {
     let mut words = line.split(' ');
     let key = key(words.next().unwrap());
@@ -33,11 +35,16 @@ fn pair(line: &str) -> KeyValue {
         json!({"metadata": {"name": name(&key), "uid": name(&key)}}),
         Vec::new(),
     );
+    let resource = Layout::new("/registry").parse(&key).unwrap().resource;
+    if let Some(kind) = Kind::built_in().iter().find(|kind| kind.resource == resource) {
+        object["kind"] = json!(kind.kind);
+    }
     for word in words {
         if let Some((path, value)) = word.split_once('=') {
             *path
                 .split('.')
-                .fold(&mut object, |parent, name| &mut parent[name]) = value.parse().unwrap();
+                .fold(&mut object, |parent, name| &mut parent[name]) =
+                value.replace('\'', "\"").parse().unwrap();
         } else if word == "!" {
             object["metadata"]["deletionTimestamp"] = json!("2026-03-01T09:30:00Z");
         } else {
@@ -75,6 +82,7 @@ fn undo(root: &str, earlier: &[&str], current: &[&str]) -> Planner {
         range: registry(&layout),
         layout,
         namespaces: None,
+        has_all_services: true,
     };
     let [earlier, current] = [earlier, current].map(|lines| {
         let mut state = Inventory::new(&scope).unwrap();
@@ -97,8 +105,16 @@ impl Planner {
     fn run(&mut self, revision: i64) -> Vec<UndoStep> {
         let mut round = RestoreRound::plan(self, revision).unwrap();
         let steps = Vec::from_iter(std::iter::from_fn(|| round.steps.read().unwrap()));
-        for UndoStep { key, value, .. } in steps.iter().filter(|step| step.is_write()).cloned() {
-            self.written.insert(key.clone(), (round.purposes[&key], revision));
+        for step in round
+            .reservations
+            .iter()
+            .chain(&steps)
+            .filter(|step| step.is_write())
+        {
+            if let Some(purpose) = round.purposes.get(&step.key) {
+                self.record_write(step, *purpose, revision).unwrap();
+            }
+            let UndoStep { key, value, .. } = step.clone();
             self.current
                 .record(&KeyValue {
                     key,

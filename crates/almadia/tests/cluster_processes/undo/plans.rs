@@ -1,0 +1,109 @@
+//! Checks what a plan shows, and that it outlasts a compaction.
+
+use super::{UndoFixture, summary};
+use crate::deployment::{failed, succeeded};
+use serde_json::json;
+
+const SECRET: &str = "/registry/secrets/shop/db";
+
+fn secret(manager: &str, team: &str, password: &str) -> String {
+    let metadata = json!({"uid": "s", "labels": {"team": team}, "managedFields": [{"manager": manager}]});
+    json!({"kind": "Secret", "metadata": metadata, "data": {"password": password}}).to_string()
+}
+
+async fn start() -> UndoFixture {
+    let site = UndoFixture::start(&[]).await;
+    site.put("/registry/namespaces/shop", r#"{"metadata":{"uid":"n"}}"#)
+        .await;
+    site
+}
+
+async fn compact(site: &UndoFixture) {
+    site.run_all(&[&format!("compact {}", site.put("/other", "").await)]);
+}
+
+#[tokio::test]
+async fn plan_shows_diff_manager_and_recent_changes_but_no_secret() {
+    let site = start().await;
+    let good = site.put(SECRET, &secret("helm", "a", "hunter1")).await;
+    site.put(SECRET, &secret("kubectl-edit", "a", "hunter2")).await;
+    site.put(SECRET, &secret("rotator", "b", "hunter3")).await;
+    let undo = "kube undo secret/db -n shop --full";
+    let [text, lines] = ["", "-o json"].map(|flag| succeeded(&site.run(&format!("{undo} {flag}"))));
+    for part in [
+        "(undoes changes by field manager rotator)",
+        "+     team: a",
+        "password: (hidden, changed)",
+        &format!("  --to-revision {good} "),
+        ".data.password by field manager kubectl-edit",
+    ] {
+        assert!(text.contains(part) && !lines.contains(part), "{part}: {text}");
+    }
+    assert!(!(text + &lines).contains("hunter"));
+}
+
+/// A new status is no conflict, but new content is, although the history no longer shows either.
+#[tokio::test]
+async fn shown_plan_for_object_survives_compaction() {
+    let site = start().await;
+    let (undo, bad) = (
+        "kube undo secret/db -n shop --settle 1ms",
+        secret("m", "a", "bad"),
+    );
+    for (later, code, expected) in [
+        (bad.replacen('{', r#"{"status":1,"#, 1), 0, "good"),
+        (secret("m", "a", "theirs"), 1, "theirs"),
+    ] {
+        site.put(SECRET, &secret("m", "a", "good")).await;
+        site.put(SECRET, &bad).await;
+        site.run_all(&[undo]);
+        site.put(SECRET, &later).await;
+        compact(&site).await;
+        site.json(&format!("{undo} --yes"), code);
+        assert!(succeeded(&site.run(&format!("get {SECRET}"))).contains(expected));
+    }
+}
+
+#[tokio::test]
+async fn printed_command_survives_compaction_and_removes_saved_values() {
+    let site = start().await;
+    site.put("/app/a", "1").await;
+    let revision = site.put(SECRET, &secret("m", "a", "good")).await;
+    site.run_all(&["del / --prefix"]);
+    let plan = site.json(
+        &format!("undo --prefix / --to-revision {revision} --settle 1ms"),
+        0,
+    );
+    compact(&site).await;
+    let command = plan.last().unwrap()["apply_command"].as_str().unwrap();
+    assert_eq!(
+        summary(&site.json(&command["almadia ".len()..], 0), &["restored"]),
+        json!([3])
+    );
+    assert_eq!(site.contents().await, "a=1");
+    assert_eq!(
+        site.0
+            .directory()
+            .join("almadia/undo")
+            .read_dir()
+            .unwrap()
+            .count(),
+        0
+    );
+}
+
+#[tokio::test]
+async fn overrides_in_api_server_pod_refuse_plan_unless_harmless() {
+    let site = start().await;
+    site.run_all(&["del /registry/namespaces/shop"]);
+    let pod = |moved| {
+        let flag = format!("--etcd-servers-overrides=/events#a;b,{moved}#a");
+        json!({"metadata": {}, "spec": {"containers": [{"command": [flag]}]}}).to_string()
+    };
+    let key = "/registry/pods/kube-system/kube-apiserver-a";
+    site.put(key, &pod("coordination.k8s.io/leases")).await;
+    site.run_all(&["kube undo ns/shop"]);
+    site.put(key, &pod("/secrets")).await;
+    assert!(failed(&site.run("kube undo ns/shop")).contains("keep secrets in another store"));
+    site.run_all(&["kube undo ns/shop --allow-partial"]);
+}
