@@ -23,6 +23,7 @@ from lib.member import LOOPBACK, free_port
 from lib.outcome import fail, retryable, skip, wait_for
 
 VERSION = "1.34.3"
+HELM_VERSION = "3.19.0"
 START_TIMEOUT_SECONDS = 180
 # An exit whose log matches is a failed set-up or a missed deadline.
 RETRYABLE_EXIT = r'address already in use|PostStartHook "[^"]+" failed: .*(timed out|deadline exceeded)'
@@ -83,16 +84,16 @@ class ControlPlane:
         flags += ["--cert-dir=certs", "--token-auth-file=tokens.csv"]
         flags += [f"--secure-port={self.port}", f"--bind-address={LOOPBACK}", f"--advertise-address={LOOPBACK}"]
         flags += ["--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key"]
-        flags += [f"--service-account-issuer={self.url}", "--service-cluster-ip-range=10.0.0.0/24"]
+        flags += [f"--service-account-issuer={self.url}", "--service-cluster-ip-range=10.0.0.0/22"]
         # The reconciler rejects a loopback address.
         self._spawn("kube-apiserver", [*flags, "--endpoint-reconciler-type=none", *self._flags])
         self.wait_for("kube-apiserver", self._is_ready)
 
-    def start_controllers(self) -> None:
+    def start_controllers(self, *more_flags: str) -> None:
         """Starts the controller manager, also on a control plane that was started without it."""
         flags = [f"--kubeconfig={self._kubeconfig}", "--secure-port=0", "--leader-elect=false"]
         flags += ["--service-account-private-key-file=accounts.key", "--flex-volume-plugin-dir=flex"]
-        self._spawn("kube-controller-manager", flags)
+        self._spawn("kube-controller-manager", [*flags, *more_flags])
         account = "/api/v1/namespaces/default/serviceaccounts/default"
         self.wait_for("kube-controller-manager", lambda: self.get(account))
 
@@ -157,7 +158,8 @@ class ControlPlane:
     def open(self, method: str, path: str, body: object = None, timeout: float = 60) -> http.client.HTTPResponse:
         """Sends a request as an administrator. Raises HTTPError unless it succeeds."""
         handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls)
-        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
+        content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": content_type}
         data = None if body is None else json.dumps(body).encode()
         response: http.client.HTTPResponse
         if connection := getattr(self._thread, "connection", None):
@@ -186,8 +188,15 @@ class ControlPlane:
 
     def kubectl(self, *words: str, timeout: float = 180) -> str:
         """Returns the output of a kubectl command, which must succeed."""
-        command = [conda_program("kubectl", f"kubernetes-client={VERSION}"), f"--kubeconfig={self._kubeconfig}", *words]
+        return self._run("kubectl", f"kubernetes-client={VERSION}", words, timeout)
+
+    def helm(self, *words: str, timeout: float = 180) -> str:
+        """Returns the output of a helm command, which must succeed."""
+        return self._run("helm", f"kubernetes-helm={HELM_VERSION}", words, timeout)
+
+    def _run(self, name: str, package: str, words: Sequence[str], timeout: float) -> str:
+        command = [conda_program(name, package), f"--kubeconfig={self._kubeconfig}", *words]
         done = subprocess.run(
             command, env=self._environment, capture_output=True, text=True, timeout=timeout, check=False
         )
-        return fail(f"kubectl {' '.join(words)}: {done.stderr}") if done.returncode else done.stdout
+        return fail(f"{name} {' '.join(words)}: {done.stderr}") if done.returncode else done.stdout
