@@ -4,7 +4,8 @@
 Usage: undo-twin.py [--rounds COUNT] [--seed FIRST] [--archive] [--server PROGRAM] [MISTAKE...]
 
 Each round makes a seeded mistake, lets the controllers and an autoscaler act, undoes the mistake, and gives both twins
-more work. They must then behave alike. Without --archive, the store is never compacted. Needs micromamba and openssl.
+more work. They must then behave alike, if necessary after a remedy that the command has named.
+Without --archive, the store is never compacted. Needs micromamba and openssl.
 """
 
 import argparse
@@ -20,12 +21,13 @@ from pathlib import Path
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from twin_site import Site, addresses, template, write_chart, yearly
+
 from lib.cluster import Cluster, MemberSpec
 from lib.control_plane import ControlPlane
 from lib.member import ALMADIA
 from lib.outcome import fail, make_timeouts_retryable, retryable, wait_for
 from lib.undo_drill import almadia, define
-from twin_site import Site, addresses, template, write_chart, yearly
 
 SCALABLE = ["Deployment/web", "StatefulSet/db", "ReplicaSet/cache", "ReplicationController/legacy"]
 OWNERS = [*SCALABLE, "DaemonSet/agent", "Job/import", "CronJob/backup", "Widget/database"]
@@ -55,6 +57,7 @@ STARTED: Goal = [
 ]
 FINISHED: Goal = [("runs", "import", 1), ("runs", "backup", 2), ("Endpoints/web", "content", 3)]
 CONCURRENT_ROUNDS = 4
+RESTART_LOCK = threading.Lock()
 READY_SECONDS = 120
 # How long the twins may differ after the undisturbed one has done its work.
 CONVERGE_SECONDS = 60
@@ -71,16 +74,20 @@ class History:
         self.cluster, self.flags = cluster, ["--from", archive] if archive else []
         self._lock = threading.Lock()
 
-    def age(self) -> None:
-        """With an archive, compacts everything that has happened so far, in three steps."""
-        if not self.flags:
-            return
-        with self._lock:
-            revisions = [self.cluster[0].call("kv/put", {"key": "bWFyaw=="})["header"]["revision"] for _ in range(3)]
-            query = "history", "mark", "--from-revision", revisions[-1], *self.flags
-            wait_for("the archive", lambda: "put mark" in almadia(self.cluster, *query, check=False).stdout)
-            for revision in revisions:
-                almadia(self.cluster, "compact", revision)
+    def undo(self, *words: str) -> subprocess.CompletedProcess[str]:
+        """With an archive, first compacts everything that has happened so far, in three steps."""
+        # Unlike Kubernetes, this compacts the newest revision, which another round's undo may be reading.
+        with self._lock if self.flags else contextlib.nullcontext():
+            if self.flags:
+                self._compact()
+            return almadia(self.cluster, "kube", "undo", *words, *self.flags, "--yes", check=False)
+
+    def _compact(self) -> None:
+        revisions = [self.cluster[0].call("kv/put", key="bWFyaw==")["header"]["revision"] for _ in range(3)]
+        query = "history", "mark", "--from-revision", revisions[-1], *self.flags
+        wait_for("the archive", lambda: "put mark" in almadia(self.cluster, *query, check=False).stdout)
+        for revision in revisions:
+            almadia(self.cluster, "compact", revision)
 
 
 class Round:
@@ -99,7 +106,6 @@ class Round:
             service = self.victim.get("Service", "web")
             self.make_mistake()
             self.interfere(service)
-            self.history.age()
             found = self.undo() or self.run_on()
             self.is_wrong = bool(found)
             print(f"{self.title}: {f'WRONG: {found}{self.output}' if found else 'alike'}", flush=True)
@@ -152,9 +158,8 @@ class Round:
 
     def undo(self) -> str:
         """Returns a complaint if the command fails."""
-        words = "kube", "undo", f"{self.kind}/{self.name}", "-n", self.victim.name, *self.history.flags, "--yes"
         with ThreadPoolExecutor(1) as pool:
-            running = pool.submit(almadia, self.kubernetes.cluster, *words, check=False)
+            running = pool.submit(self.history.undo, f"{self.kind}/{self.name}", "-n", self.victim.name)
             while not running.done():
                 self.run_for(0)
         done = running.result()
@@ -174,6 +179,15 @@ class Round:
             site.helm("upgrade", "shop", site.chart, "--disable-openapi-validation")
             # After a new schedule, the controller looks for missed runs only at the next write.
             site.patch("CronJob", "backup", metadata={"annotations": {"due": "yes"}})
+        if "If a Job gets no new pod" in self.output:
+            # Everything else must work without that remedy.
+            if found := self.differences(FINISHED, excused=("Job/", "CronJob/", "runs")):
+                return found
+            if self.victim.runs != self.twin.runs:
+                self.title += " (followed the advice to restart the controllers)"
+                with RESTART_LOCK:
+                    self.kubernetes.stop_controllers()
+                    self.kubernetes.start_controllers(*CONTROLLER_FLAGS)
         return self.differences(FINISHED)
 
     def run_until(self, holds: Callable[[], bool]) -> None:
@@ -192,7 +206,7 @@ class Round:
             if time.monotonic() >= deadline:
                 return
 
-    def differences(self, goal: Goal) -> str:
+    def differences(self, goal: Goal, excused: tuple[str, ...] = ()) -> str:
         """Waits until the twin reaches the goal and both are alike twice in a row, or describes what differs."""
 
         deadline = time.monotonic() + READY_SECONDS
@@ -206,6 +220,7 @@ class Round:
             self.run_for(1)
             victim, twin = (site.behavior() for site in self.sites)
             wrong = [name for name in victim | twin if victim.get(name) != twin.get(name)]
+            wrong = [name for name in wrong if not name.startswith(excused)]
             alike_count = 0 if wrong else alike_count + 1
             if wrong and time.monotonic() > deadline:
                 return "".join(f"\n  {name}: {victim.get(name)}\n    its twin: {twin.get(name)}" for name in wrong)

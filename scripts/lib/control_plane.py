@@ -97,6 +97,12 @@ class ControlPlane:
         account = "/api/v1/namespaces/default/serviceaccounts/default"
         self.wait_for("kube-controller-manager", lambda: self.get(account))
 
+    def stop_controllers(self) -> None:
+        """Kills the controller manager."""
+        process = self._processes.pop("kube-controller-manager")
+        process.kill()
+        process.wait()
+
     def _write_settings(self) -> None:
         self.directory.mkdir()
         (self.directory / "tokens.csv").write_text(f"{self.token},admin,admin,system:masters\n")
@@ -130,7 +136,7 @@ class ControlPlane:
     def check_running(self) -> None:
         """Ends the script if a member or a program of the control plane has exited."""
         self.cluster.check_running()
-        for name, process in self._processes.items():
+        for name, process in list(self._processes.items()):
             if process.poll() is not None:
                 log = (self.directory / f"{name}.log").read_text(errors="replace")
                 end = retryable if re.search(RETRYABLE_EXIT, log, re.IGNORECASE) else fail

@@ -9,6 +9,7 @@ use super::content::items;
 use super::inventory::Entry;
 use super::observed::FieldPath;
 use super::planner::{Planner, WritePurpose};
+use super::stalled::JOB_ADVICE;
 use crate::history::parse_time;
 
 /// The fields in which a Job records failed pods.
@@ -39,6 +40,7 @@ pub(super) fn amend<'a>(
             amendment
                 .remarks
                 .push("no longer counts its deleted pods as failed".to_owned());
+            JOB_ADVICE.clone_into(&mut amendment.advice);
         }
         (WritePurpose::Restore | WritePurpose::Cancel, ..)
             if expiry_ms(&job).is_some_and(|time| time <= now_ms()) =>

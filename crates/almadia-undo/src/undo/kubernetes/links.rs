@@ -71,6 +71,9 @@ impl<'a> UidAssignments<'a> {
             .map(|entry| &entry.namespace)
             .collect();
         for (key, verdict) in &links.verdicts {
+            if let ObjectDecision::Write(WritePurpose::Renew, entry) = verdict {
+                links.renewed.insert(key, new_uid(entry, revision));
+            }
             let ObjectDecision::Write(WritePurpose::Restore, entry) = verdict else {
                 continue;
             };
@@ -106,7 +109,10 @@ impl<'a> UidAssignments<'a> {
     /// Whether this run restores the object or cancels its deletion, or has done so.
     fn is_restored(&self, key: &Bytes) -> bool {
         match self.verdicts.get(key) {
-            Some(ObjectDecision::Write(WritePurpose::Restore | WritePurpose::Cancel, _)) => true,
+            Some(ObjectDecision::Write(
+                WritePurpose::Restore | WritePurpose::Cancel | WritePurpose::Renew,
+                _,
+            )) => true,
             _ => self
                 .planner
                 .written
@@ -228,6 +234,10 @@ impl<'a> UidAssignments<'a> {
             ),
             (self.renewed.contains_key(key), "with a new UID"),
             (
+                purpose == WritePurpose::Renew,
+                "so that its controller creates pods again",
+            ),
+            (
                 self.is_token_void(entry, &uids),
                 "gets a new token because its account was created again",
             ),
@@ -243,7 +253,9 @@ impl<'a> UidAssignments<'a> {
         let advice = match self.retained.contains(key) {
             true => RETAINED_ADVICE,
             false if !amendment.advice.is_empty() => &amendment.advice,
-            false if self.renewed.contains_key(key) && entry.resource != "pods" => RENEWED_ADVICE,
+            false if self.renewed.contains_key(key) && current.is_none() && entry.resource != "pods" => {
+                RENEWED_ADVICE
+            }
             false => "",
         };
         let action = if current.is_some() {

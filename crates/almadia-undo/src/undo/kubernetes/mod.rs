@@ -23,6 +23,7 @@ mod pools;
 mod readable;
 mod round;
 mod settle;
+mod stalled;
 #[cfg(test)]
 mod tests;
 pub(super) mod undo_point;

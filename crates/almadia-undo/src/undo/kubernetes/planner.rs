@@ -14,7 +14,7 @@ use super::content::{self, field, is_finalized_by_controller};
 use super::graph::OwnerGraph;
 use super::inventory::{CLAIMS, Entry, Inventory, SERVICES, VOLUMES};
 use super::readable::CrdVersions;
-use super::{UndoTarget, helm, jobs};
+use super::{UndoTarget, helm, jobs, stalled};
 use crate::undo::step::{
     CHANGED, CHANGED_AGAIN, CREATED_ADVICE, LOCK_ADVICE, LiveLeasePolicy, UndoAction, UndoPolicy, UndoStep,
 };
@@ -41,6 +41,8 @@ pub(super) enum WritePurpose {
     Relink,
     /// Removes the failures that a deletion has caused from the status of a Job.
     Resume,
+    /// Gives a workload a new UID, so that its controller creates pods again.
+    Renew,
 }
 
 /// The planner's decision for one object.
@@ -310,6 +312,10 @@ impl Planner {
             return Ok(Some(ObjectDecision::Write(WritePurpose::Resume, current)));
         }
         let is_same = content::is_same(&self.intended.get(key).unwrap_or(earlier).value()?, &new);
+        // A revert comes first, and the next round renews the UID.
+        if stalled::needs_new_uid(self, current) && (is_same || !self.rules.overwrites) {
+            return Ok(Some(ObjectDecision::Write(WritePurpose::Renew, current)));
+        }
         if let Some((purpose, revision)) = self.written.get(key) {
             // Controllers fill in restored objects and scale their dependents, which loses nothing.
             let is_edited =

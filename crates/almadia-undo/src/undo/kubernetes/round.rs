@@ -3,19 +3,22 @@
 use std::collections::HashMap;
 
 use almadia_client::error::CommandError;
-use almadia_kube::{DEFINITIONS, decode};
+use almadia_kube::{DEFINITIONS, NAMESPACES, decode};
 use bytes::Bytes;
 
 use super::inventory::{Entry, SERVICES, is_container};
 use super::links::UidAssignments;
+use super::order::{self, PlanPosition};
 use super::planner::{ObjectDecision, Planner, WritePurpose};
-use super::{addresses, changes, order, pools};
+use super::{addresses, changes, pools, stalled};
 use crate::undo::spool::{Spool, SpoolWriter};
 use crate::undo::step::{UndoAction, UndoStep};
 
 /// Delay for API servers to start serving a restored definition. Until then, the garbage collector treats its objects
 /// as deleted.
 const DEFINITION_PAUSE_MS: u64 = 2000;
+/// Delay for API servers to admit pods again to a namespace whose deletion is cancelled.
+const NAMESPACE_PAUSE_MS: u64 = 1000;
 /// Delay for the garbage collector to observe an owner with a reused UID first, so that it skips the owner check.
 const RETAINED_PAUSE_MS: u64 = 1000;
 
@@ -63,13 +66,7 @@ impl RestoreRound {
                 }
             }
         }
-        let mut placed = Vec::from_iter(
-            order::place(&objects, &planner.keys_by_uid)
-                .into_iter()
-                .zip(objects),
-        );
-        placed.sort_by_key(|(placement, _)| *placement);
-        for (placement, entry) in placed {
+        for (placement, entry) in in_write_order(objects, planner) {
             let purpose = purposes[&entry.key];
             // The controller that empties a namespace or a definition finishes its pass despite a cancellation.
             is_exposed |=
@@ -86,7 +83,7 @@ impl RestoreRound {
             push(UndoStep {
                 stage: if step.frees_space { 0 } else { placement.stage },
                 group: placement.group,
-                pause_ms: pause_ms(entry, &links),
+                pause_ms: pause_ms(purpose, entry, &links),
                 ..step
             })?;
         }
@@ -102,10 +99,27 @@ impl RestoreRound {
     }
 }
 
+fn in_write_order<'a>(objects: Vec<&'a Entry>, planner: &Planner) -> Vec<(PlanPosition, &'a Entry)> {
+    let mut placed = Vec::from_iter(
+        order::place(&objects, &planner.keys_by_uid)
+            .into_iter()
+            .zip(objects),
+    );
+    for (placement, entry) in &mut placed {
+        if stalled::is_written_last(planner, entry) {
+            placement.stage = u32::MAX;
+        }
+    }
+    placed.sort_by_key(|(placement, _)| *placement);
+    placed
+}
+
 /// The delay after the stage in which the object is written.
-fn pause_ms(entry: &Entry, links: &UidAssignments<'_>) -> u64 {
+fn pause_ms(purpose: WritePurpose, entry: &Entry, links: &UidAssignments<'_>) -> u64 {
     if entry.resource == DEFINITIONS {
         DEFINITION_PAUSE_MS
+    } else if entry.resource == NAMESPACES && purpose == WritePurpose::Cancel {
+        NAMESPACE_PAUSE_MS
     } else if links.retained.contains(&entry.key) && !entry.owners().is_empty() {
         RETAINED_PAUSE_MS
     } else {
