@@ -23,6 +23,7 @@ impl KeyPlan {
         &mut self,
         cluster: &Cluster,
         started_after: i64,
+        is_resumed: bool,
         reporter: &mut Reporter,
     ) -> Result<(), CommandError> {
         let mut reported = KeyTableBuilder::new();
@@ -38,10 +39,11 @@ impl KeyPlan {
         )
         .await?;
         let (range, steps) = (&self.comparison.range, &mut self.steps);
-        if reporter.count(UndoAction::Done) > 0
+        // If the plan's revision is compacted, the keys that an earlier run wrote have no steps.
+        if (is_resumed || reporter.count(UndoAction::Done) > 0)
             && !revisions::recover(cluster, range, steps, started_after, &mut reporter.revisions).await?
         {
-            let note = "The writes of an earlier run are compacted, so the reverse command leaves them out.";
+            let note = "After a compaction, the reverse command leaves out the writes of any earlier run.";
             reporter.notes.push(note.to_owned());
         }
         self.verify(cluster, reported.finish()?, reporter).await

@@ -462,7 +462,7 @@ impl UndoRun<'_> {
             current_revision
         };
         if let Some(keys) = &mut work.keys {
-            let outcome = keys.apply(&cluster, started_after, reporter).await;
+            let outcome = keys.apply(&cluster, started_after, was_started, reporter).await;
             outcome.map_err(|error| stopped(&error, reporter.write_count()))?;
         }
         if let Some(objects) = &mut work.objects {

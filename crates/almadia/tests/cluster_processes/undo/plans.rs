@@ -107,3 +107,21 @@ async fn overrides_in_api_server_pod_refuse_plan_unless_harmless() {
     assert!(failed(&site.run("kube undo ns/shop")).contains("keep secrets in another store"));
     site.run_all(&["kube undo ns/shop --allow-partial"]);
 }
+
+#[tokio::test]
+async fn resumed_undo_says_that_compaction_limits_its_reversal() {
+    let site = start().await;
+    site.put("/app/a", "1").await;
+    let revision = site.put("/app/b", "1").await;
+    site.run_all(&["del /app/ --prefix"]);
+    let plan = site.json(&format!("undo --prefix /app/ --to-revision {revision}"), 0);
+    compact(&site).await;
+    // The write of a run that was killed.
+    site.put("/app/a", "1").await;
+    let command = plan.last().unwrap()["apply_command"].as_str().unwrap();
+    let text = succeeded(&site.run(&command["almadia ".len()..]));
+    assert!(
+        text.contains("leaves out the writes of any earlier run"),
+        "{text}"
+    );
+}
