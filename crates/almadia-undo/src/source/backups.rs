@@ -172,6 +172,12 @@ async fn open(
         tell_line(&format!("almadia: reading the backup {path}"));
     }
     let reader = place.open_backup(name, identities).await?;
+    if reader.as_ref().is_some_and(|reader| !reader.has_digest) {
+        tell_line(&format!(
+            "almadia: warning: {path} has no SHA-256, so its values are not verified; it is truncated, unless it is \
+             member/snap/db of etcd"
+        ));
+    }
     Ok(reader.map(|reader| Rc::new(SnapshotHistory::new(path, reader))))
 }
 

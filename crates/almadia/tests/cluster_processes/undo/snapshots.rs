@@ -119,3 +119,16 @@ async fn unusable_file_is_explained_and_nothing_is_written() {
     assert_fails(&site, "backup restore series --etcd-snapshot own.db", "exists");
     assert_eq!(site.contents().await, "");
 }
+
+#[tokio::test]
+async fn file_without_checksum_causes_a_warning() {
+    let site = saved().await;
+    let bytes = std::fs::read(site.0.directory().join("etcd.db")).unwrap();
+    std::fs::write(site.0.directory().join("db"), &bytes[..bytes.len() - 32]).unwrap();
+    let warns = ["etcd.db", "db"].map(|file| {
+        let output = site.run(&format!("du --from {file}"));
+        succeeded(&output);
+        String::from_utf8_lossy(&output.stderr).contains("has no SHA-256")
+    });
+    assert_eq!(warns, [false, true]);
+}
