@@ -154,7 +154,8 @@ impl ObjectPlan {
             .is_some_and(|key| planner.earlier.get(key).is_none())
         {
             return Err(CommandError::failed(format!(
-                "{} did not exist at revision {}; check the name and the namespace, or give another point with --to-time",
+                "{} did not exist at revision {}; check the name and the namespace, or give another point with \
+                 --to-revision or --to-time",
                 request.describe(),
                 origin.revision()
             )));

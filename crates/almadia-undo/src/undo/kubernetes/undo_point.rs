@@ -322,7 +322,7 @@ impl UndoPointFinder<'_> {
                 "the history that the cluster still has",
                 "use --from to read an archive, or ",
             ),
-            _ => ("the archive", ""),
+            _ => ("the archive", "look for a gap with 'almadia backup list', or "),
         };
         let (object, event) = (
             self.request.describe(),
@@ -335,15 +335,18 @@ impl UndoPointFinder<'_> {
         CommandError::failed(match current.map(|pair| Metadata::parse(&pair.value)) {
             _ if self.request.is_release() => format!(
                 "{object} is installed, or its uninstall is not in {place}: check the name and the namespace; \
-                 {other_source}give a point with --to-time. To undo an upgrade, use 'helm rollback'"
+                 {other_source}give a point with --to-revision or --to-time. To undo an upgrade, use \
+                 'helm rollback'"
             ),
             Some(Ok(metadata)) if metadata.is_terminating => format!(
-                "the deletion of {object} began before {place}: {other_source}add --to-time 1s to cancel it without \
-                 restoring what is already gone"
+                "the deletion of {object} began before {place}: {other_source}add --to-revision {} to cancel it \
+                 without restoring what is already gone",
+                self.revision
             ),
             _ => format!(
-                "no {event} of {object} is in {place}: check the name and --kubernetes-prefix; {other_source}give a \
-                 point with --to-time. A resource in the API server's --etcd-servers-overrides is in another store"
+                "no {event} of {object} is in {place}, or the latest one is missing: check the name and \
+                 --kubernetes-prefix; {other_source}give a point with --to-revision or --to-time. A resource in the \
+                 API server's --etcd-servers-overrides is in another store"
             ),
         })
     }
