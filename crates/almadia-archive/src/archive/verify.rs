@@ -113,23 +113,26 @@ impl Archive {
                 .map(|chunk| chunk.end)
                 .min();
             match (once_restorable, catalog.snapshots_of(timeline).first()) {
-            (Some(end), None) => {
-                let cause = format!(
-                    "{self}: the snapshot of timeline {number} is missing; copy it back, or delete the \
+                (Some(end), None) => {
+                    let cause = format!(
+                        "{self}: the snapshot of timeline {number} is missing; copy it back, or delete the \
                          timeline's objects (t{number:04}-*)"
-                );
-                return Err(self.error_at(RestorePoint::at(timeline, end), cause));
+                    );
+                    return Err(self.error_at(RestorePoint::at(timeline, end), cause));
+                }
+                (_, Some(first)) if let Some(lost) = evidence.lost_before(first) => warnings.push(format!(
+                    "{self}: the first snapshot of timeline {number} is missing, although the archive has \
+                     no retention; the points before {} need {}",
+                    RestorePoint::at(timeline, first.mark),
+                    lost.name()
+                )),
+                (Some(end), Some(first)) if end.position < first.mark.position => warnings.push(format!(
+                    "{self}: the snapshot for the changes of timeline {number} before {} is missing, or \
+                     has expired",
+                    RestorePoint::at(timeline, first.mark)
+                )),
+                _ => warnings.extend(self.incompleteness(timeline)),
             }
-            (_, Some(first)) if let Some(lost) = evidence.lost_before(first) => warnings.push(format!(
-                    "{self}: the first snapshot of timeline {number} is missing, although the archive has no retention; \
-                     the points before {} need {}",
-                    RestorePoint::at(timeline, first.mark), lost.name())),
-(Some(end), Some(first)) if end.position < first.mark.position => warnings.push(format!(
-                "{self}: the snapshot for the changes of timeline {number} before {} is missing, or has expired",
-                RestorePoint::at(timeline, first.mark)
-            )),
-            _ => warnings.extend(self.incompleteness(timeline)),
-        }
         }
         Ok(warnings)
     }

@@ -401,14 +401,18 @@ impl UndoRun<'_> {
         }
         if let HistorySource::Live(_) = self.source {
             self.reporter.text_notes.push(match self.save_copy(work, plan) {
-        Ok(file) => format!(
-            "Even after a compaction, --yes applies this plan here for {} minutes, and the command below until {}.\n\
-                     Its values, including any secrets, are kept in {}.",
-            saved::SHOWN_MS_MAX / 60_000, format_time(plan.saved_at_ms + saved::STARTED_MS_MAX), file.path.display()),
-        Err(error) => format!(
-            "This plan expires with the next compaction, under Kubernetes within minutes, because its values \
-                     were not saved: {error}."),
-    });
+                Ok(file) => format!(
+                    "Even after a compaction, --yes applies this plan here for {} minutes, and the command \
+                     below until {}.\nIts values, including any secrets, are kept in {}.",
+                    saved::SHOWN_MS_MAX / 60_000,
+                    format_time(plan.saved_at_ms + saved::STARTED_MS_MAX),
+                    file.path.display()
+                ),
+                Err(error) => format!(
+                    "This plan expires with the next compaction, under Kubernetes within minutes, because \
+                     its values were not saved: {error}."
+                ),
+            });
         }
         Ok(Some(self.request.apply_command(plan)))
     }
