@@ -117,7 +117,7 @@ pub(super) async fn reserve(cluster: &Cluster, steps: &[UndoStep]) -> Result<boo
     if !steps.is_empty()
         && let Err(error) = transact(cluster, steps, &mut results).await
     {
-        // For a user who may write only the Services, the API server's next repair pass reserves the addresses.
+        // Without permission for these keys, the API server's next repair pass reserves the addresses.
         return if is_denied(&error) { Ok(true) } else { Err(error) };
     }
     Ok(results

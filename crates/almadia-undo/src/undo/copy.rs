@@ -1,4 +1,4 @@
-//! Keeps the values of a shown plan in a file, so that it survives a compaction.
+//! Keeps a shown plan's values in a file, so that it survives a compaction.
 //!
 //! The file is a sequence of frames: a section (1 byte), the length and the CRC-32C of the payload (4 bytes each,
 //! little-endian), and a `KeyValue`. The checksum is seeded with the section. The last frame identifies the plan, so a

@@ -1,4 +1,4 @@
-//! Gives a Service free cluster IPs and node ports in place of those that another Service has taken.
+//! Replaces the cluster IPs and node ports that another Service has taken.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

@@ -1,4 +1,4 @@
-//! Adapts the earlier versions of objects to the cluster as it is now, or skips those that do not fit.
+//! Adapts earlier versions to the current cluster, or skips those that do not fit.
 
 use std::collections::HashMap;
 

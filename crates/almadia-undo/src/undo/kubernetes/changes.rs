@@ -1,4 +1,4 @@
-//! Describes the changes to an object for the reader of a plan. Never shows a Secret's values.
+//! Describes an object's changes for a plan, without a Secret's values.
 
 use std::collections::BTreeSet;
 

@@ -250,14 +250,7 @@ impl<'a> UidAssignments<'a> {
         let lost = absent
             .iter()
             .map(|owner| format!("without its owner {}/{}, which is gone", owner.kind, owner.name));
-        let advice = match self.retained.contains(key) {
-            true => RETAINED_ADVICE,
-            false if !amendment.advice.is_empty() => &amendment.advice,
-            false if self.renewed.contains_key(key) && current.is_none() && entry.resource != "pods" => {
-                RENEWED_ADVICE
-            }
-            false => "",
-        };
+        let advice = self.advice(entry, amendment);
         let action = if current.is_some() {
             UndoAction::Revert
         } else {
@@ -273,6 +266,18 @@ impl<'a> UidAssignments<'a> {
             value,
             ..UndoStep::new(key, action, &Vec::from_iter(remarks.chain(lost)).join(", ")).advising(advice)
         })
+    }
+
+    fn advice<'b>(&self, entry: &Entry, amendment: &'b Amendment<'_>) -> &'b str {
+        let (key, current) = (&entry.key, self.planner.current.get(&entry.key));
+        match self.retained.contains(key) {
+            true => RETAINED_ADVICE,
+            false if !amendment.advice.is_empty() => &amendment.advice,
+            false if self.renewed.contains_key(key) && current.is_none() && entry.resource != "pods" => {
+                RENEWED_ADVICE
+            }
+            false => "",
+        }
     }
 
     /// Maps the outdated UIDs in a version to those after the plan.

@@ -1,4 +1,4 @@
-//! Reads the ranges from which the API server allocates cluster IPs and node ports, and reserves addresses.
+//! Reads the API server's ranges of cluster IPs and node ports, and reserves addresses.
 //!
 //! A range is a ServiceCIDR, or a RangeAllocation with a bitmap of the addresses in use. The API server repairs a bitmap
 //! only every three minutes, and until then could give the address of a restored Service to another one.

@@ -1,4 +1,4 @@
-//! Keeps volume claims and volumes bound to each other, and never takes a volume from another claim.
+//! Binds claims to their volumes again, without taking a volume from another claim.
 
 use almadia_client::error::CommandError;
 use serde_json::Value;
