@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use almadia_client::error::CommandError;
-use almadia_kube::{DEFINITIONS, NAMESPACES, decode};
+use almadia_kube::{DEFINITIONS, decode};
 use bytes::Bytes;
 
 use super::inventory::{Entry, SERVICES, is_container};
@@ -17,8 +17,6 @@ use crate::undo::step::{UndoAction, UndoStep};
 /// Delay for API servers to start serving a restored definition. Until then, the garbage collector treats its objects
 /// as deleted.
 const DEFINITION_PAUSE_MS: u64 = 2000;
-/// Delay for API servers to admit pods again to a namespace whose deletion is cancelled.
-const NAMESPACE_PAUSE_MS: u64 = 1000;
 /// Delay for the garbage collector to observe an owner with a reused UID first, so that it skips the owner check.
 const RETAINED_PAUSE_MS: u64 = 1000;
 
@@ -83,7 +81,7 @@ impl RestoreRound {
             push(UndoStep {
                 stage: if step.frees_space { 0 } else { placement.stage },
                 group: placement.group,
-                pause_ms: pause_ms(purpose, entry, &links),
+                pause_ms: pause_ms(entry, &links),
                 ..step
             })?;
         }
@@ -115,11 +113,9 @@ fn in_write_order<'a>(objects: Vec<&'a Entry>, planner: &Planner) -> Vec<(PlanPo
 }
 
 /// The delay after the stage in which the object is written.
-fn pause_ms(purpose: WritePurpose, entry: &Entry, links: &UidAssignments<'_>) -> u64 {
+fn pause_ms(entry: &Entry, links: &UidAssignments<'_>) -> u64 {
     if entry.resource == DEFINITIONS {
         DEFINITION_PAUSE_MS
-    } else if entry.resource == NAMESPACES && purpose == WritePurpose::Cancel {
-        NAMESPACE_PAUSE_MS
     } else if links.retained.contains(&entry.key) && !entry.owners().is_empty() {
         RETAINED_PAUSE_MS
     } else {

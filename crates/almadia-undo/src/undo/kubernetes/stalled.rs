@@ -25,6 +25,8 @@ pub(super) fn needs_new_uid(planner: &Planner, current: &Entry) -> bool {
     };
     RENEWABLE.contains(&&*current.resource)
         && planner.was_being_emptied(current)
+// Only in a round after the cancellation are the API servers sure to admit pods again.
+&& current.containers.iter().all(|key| planner.current.is_intact(key))
         && !planner.barred.contains_key(&current.key)
         && planner
             .earlier

@@ -303,7 +303,9 @@ fn workload_that_lost_pods_to_terminating_namespace_gets_new_uid() {
     let earlier = ["namespaces/n", "daemonsets/n/set", "pods/n/a set", "pods/n/b set"];
     let current = ["namespaces/n !", earlier[1], earlier[2], earlier[3]];
     check(&earlier, &current, "Keep set, Keep a, Keep b, Revert n");
-    let planner = check(&earlier, &current[..3], "Skip b, Revert n, Revert set, Revert a");
+    let mut planner = undo(earlier[0], &earlier, &current[..3]);
+    planner.run(1);
+    assert_eq!(planner.actions(5), "Skip b, Revert set, Revert a");
     let uid = planner.field("daemonsets/n/set", "/metadata/uid");
     assert_ne!(uid, "set");
     assert_eq!(planner.field("pods/n/a", "/metadata/ownerReferences/0/uid"), uid);
@@ -317,7 +319,9 @@ fn controller_revision_follows_renewed_owner_in_later_stage() {
         "controllerrevisions/n/a set",
         "pods/n/b set",
     ];
-    let steps = undo(earlier[0], &earlier, &["namespaces/n !", earlier[1], earlier[2]]).run(1);
+    let mut planner = undo(earlier[0], &earlier, &["namespaces/n !", earlier[1], earlier[2]]);
+    planner.run(1);
+    let steps = planner.run(5);
     let stage = |wanted| steps.iter().find(|step| name(&step.key) == wanted).unwrap().stage;
     assert!(stage("set") < stage("a"));
 }
