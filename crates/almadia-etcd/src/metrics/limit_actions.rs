@@ -132,7 +132,11 @@ mod tests {
 
     #[test]
     fn manual_lists_every_limit() {
-        let page = include_str!("../../../../docs/reference/connection-limits.md");
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/reference/connection-limits.md"
+        );
+        let page = std::fs::read_to_string(path).unwrap();
         for (name, action, flag) in LIMITS {
             let start = format!("| `{name}` | {action} |");
             let is_its_row = |row: &str| row.starts_with(&start) && row.contains(flag.unwrap_or(""));
