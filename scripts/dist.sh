@@ -77,8 +77,9 @@ add_images() {
 make_charts() {
     local chart
     cp -r deploy/chart "$work/chart"
-    sed -i "s#^  registry: localhost\$#  registry: $registry#" "$work/chart/values.yaml"
-    for chart in "$work/chart" deploy/control-plane/chart; do
+    cp -r deploy/beside-etcd/chart "$work/beside-etcd"
+    sed -i "s#^  registry: localhost\$#  registry: $registry#" "$work"/{chart,beside-etcd}/values.yaml
+    for chart in "$work"/{chart,beside-etcd} deploy/control-plane/chart; do
         "$helm" package "$chart" --version "$version" --app-version "$version" --destination "$out" >/dev/null
     done
     scripts/dist/chart-oci.py "$out/almadia-$version.tgz" "$version" "$out/almadia-chart-$version.oci.tar"

@@ -94,6 +94,7 @@ check_registry() {
         fail "the image lacks an architecture"
     "$helm" template almadia "oci://$registry/charts/almadia" --plain-http --set "image.registry=$registry" >"$work/rendered" 2>&1
     grep -q "image: $registry/almadia/server:" "$work/rendered" || fail "the chart: $(tail -n 3 "$work/rendered")"
+    "$helm" template archive "$dist"/almadia-beside-etcd-*.tgz >/dev/null || fail "the chart that archives etcd"
 }
 
 check_archives
