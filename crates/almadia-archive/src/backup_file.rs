@@ -5,6 +5,7 @@
 use std::fs::File;
 
 use almadia_client::error::CommandError;
+use almadia_client::output::tell_line;
 use almadia_snapshot::SnapshotReader;
 
 use crate::archive::ReadError;
@@ -52,6 +53,15 @@ impl BackupLocation {
             Err(ReadError::Locked(why)) => Err(CommandError::failed(format!("{shown} {why}"))),
             Err(ReadError::Failed(error)) => Err(error),
         }
+    }
+
+    /// Warns that a snapshot, given as for [`Self::path_of`], has no checksum.
+    pub fn warn_without_digest(&self, name: Option<&str>) {
+        tell_line(&format!(
+            "almadia: warning: {} has no SHA-256, so its values are not verified; it is truncated, unless it is \
+             member/snap/db of etcd",
+            self.path_of(name)
+        ));
     }
 
     /// Formats the path of a file in this location, or of the location itself.

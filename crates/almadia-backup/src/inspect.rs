@@ -89,7 +89,11 @@ async fn verify_backup(place: &BackupLocation, identity: &IdentityArguments) -> 
     let scratch = scratch.map_err(cannot_use(&std::env::temp_dir()))?;
     let scratch = scratch.as_ref().map_or(".".as_ref(), TempDir::path);
     let file = identities.decrypt_file(place.fetch(scratch).await?, scratch)?;
-    status::run(&status::StatusArguments { file })
+    let report = status::run(&status::StatusArguments { file })?;
+    if report.json["sha256"].is_null() {
+        place.warn_without_digest(place.list().await?.keys().next_back().map(String::as_str));
+    }
+    Ok(report)
 }
 
 fn intervals_table(intervals: &[RestorableInterval]) -> String {
