@@ -249,15 +249,30 @@ pub(crate) fn matching_digest(file: &File, bytes: u64) -> io::Result<Option<Stri
     if file.metadata()?.len() < bytes + DIGEST_BYTES {
         return Ok(None);
     }
+    let wanted = stored_digest(file, bytes)?;
+    Ok((computed_digest(file, bytes)? == wanted)
+        .then(|| wanted.iter().map(|byte| format!("{byte:02x}")).collect()))
+}
+
+/// Reads the SHA-256 that follows the first `bytes` bytes.
+pub(crate) fn stored_digest(file: &File, bytes: u64) -> io::Result<[u8; DIGEST_BYTES as usize]> {
+    let mut digest = [0; DIGEST_BYTES as usize];
+    file.read_exact_at(&mut digest, bytes).map(|()| digest)
+}
+
+/// Computes the SHA-256 of the first `bytes` bytes.
+pub(crate) fn computed_digest(file: &File, bytes: u64) -> io::Result<[u8; DIGEST_BYTES as usize]> {
     let (mut sum, mut buffer) = (Context::new(&SHA256), vec![0; BUFFER_BYTES]);
     for offset in (0..bytes).step_by(BUFFER_BYTES) {
         let piece = &mut buffer[..(bytes - offset).min(BUFFER_BYTES as u64) as usize];
         file.read_exact_at(piece, offset)?;
         sum.update(piece);
     }
-    let mut wanted = [0; DIGEST_BYTES as usize];
-    file.read_exact_at(&mut wanted, bytes)?;
-    Ok((sum.finish().as_ref() == wanted).then(|| wanted.iter().map(|byte| format!("{byte:02x}")).collect()))
+    Ok(sum
+        .finish()
+        .as_ref()
+        .try_into()
+        .expect("a SHA-256 is 32 bytes long"))
 }
 
 /// Returns the first eight bytes of the SHA-256 as an integer. Used to derive the IDs of a restored cluster.

@@ -12,7 +12,7 @@ use almadia_store::Record;
 use almadia_store::disk::{Archive, ForeignState};
 
 use crate::etcd::EtcdSnapshot;
-use crate::file::{FileShape, WRONG_DIGEST, matching_digest};
+use crate::file::{FileShape, WRONG_DIGEST, computed_digest, matching_digest, stored_digest};
 use crate::packing::unpacked;
 
 /// A snapshot that is open for reading. Each error is worded to follow the name of the file.
@@ -27,14 +27,16 @@ pub struct SnapshotReader {
     pub lineage: u64,
     /// Whether the file has a SHA-256. The database in etcd's data directory has none.
     pub has_digest: bool,
+    file: Arc<File>,
+    /// The length without the SHA-256.
+    bytes: u64,
     content: ReaderContent,
     /// The result of the SHA-256 check, once it is known.
     verdict: Arc<OnceLock<Result<(), String>>>,
 }
 
 enum ReaderContent {
-    /// The file, and its length without the SHA-256.
-    Almadia(File, u64),
+    Almadia,
     Etcd(Box<(EtcdSnapshot<File>, ForeignState)>),
 }
 
@@ -45,10 +47,10 @@ impl SnapshotReader {
     pub fn open(file: File, scratch: &Path) -> Result<Self, String> {
         let file = unpacked(file, &[scratch])?;
         let shape = FileShape::of(&file).map_err(unreadable)?;
-        let copy = file.try_clone().map_err(unreadable)?;
+        let copy = Arc::new(file.try_clone().map_err(unreadable)?);
         let verdict = Arc::new(OnceLock::new());
-        let shared = Arc::clone(&verdict);
-        let check = move || drop(shared.set(check_digest(&copy, shape)));
+        let (shared, checked) = (Arc::clone(&verdict), Arc::clone(&copy));
+        let check = move || drop(shared.set(check_digest(&checked, shape)));
         std::thread::Builder::new().spawn(check).map_err(unreadable)?;
         let (revision, compacted, time_ms, lineage, content) = if shape.is_etcd {
             let (snapshot, state) = EtcdSnapshot::open(file).map_err(describe)?;
@@ -61,13 +63,12 @@ impl SnapshotReader {
             )
         } else {
             let tables = open_archive(&file, shape.bytes)?.tables().map_err(describe)?;
-            let content = ReaderContent::Almadia(file, shape.bytes);
             (
                 tables.revision(),
                 tables.compacted(),
                 tables.time_ms(),
                 tables.lineage(),
-                content,
+                ReaderContent::Almadia,
             )
         };
         Ok(Self {
@@ -76,15 +77,31 @@ impl SnapshotReader {
             time_ms,
             lineage,
             has_digest: shape.has_digest,
+            file: copy,
+            bytes: shape.bytes,
             content,
             verdict,
         })
     }
 
+    /// Identifies the content by the first eight bytes of its SHA-256. A file that stores none is read in full.
+    pub fn fingerprint(&self) -> Result<u64, String> {
+        let digest = if self.has_digest {
+            stored_digest
+        } else {
+            computed_digest
+        };
+        let digest = digest(&self.file, self.bytes).map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => WRONG_DIGEST.to_owned(),
+            _ => unreadable(error),
+        })?;
+        Ok(u64::from_be_bytes(digest.as_chunks().0[0]))
+    }
+
     /// The leases, users and alarms of a snapshot in etcd's format.
     pub fn etcd_state(&self) -> Option<&ForeignState> {
         match &self.content {
-            ReaderContent::Almadia(..) => None,
+            ReaderContent::Almadia => None,
             ReaderContent::Etcd(content) => Some(&content.1),
         }
     }
@@ -92,8 +109,8 @@ impl SnapshotReader {
     /// Iterates over all versions and tombstones in revision order. They are verified once it ends without an error.
     pub fn records(&mut self) -> Result<impl Iterator<Item = Result<Record, String>>, String> {
         let records: Records<'_> = match &mut self.content {
-            ReaderContent::Almadia(file, bytes) => Box::new(
-                open_archive(file, *bytes)?
+            ReaderContent::Almadia => Box::new(
+                open_archive(&self.file, self.bytes)?
                     .records()
                     .map(|record| record.map_err(describe)),
             ),

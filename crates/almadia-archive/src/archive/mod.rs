@@ -78,11 +78,7 @@ impl Archive {
         identity: &IdentityArguments,
     ) -> Result<Option<Self>, CommandError> {
         let (folder, identities) = (place.subfolder(FOLDER), identity.load()?);
-        let mut catalog = Catalog::load(&folder).await?;
-        // A listing is not atomic: it can miss both a merged chunk and the chunks that it replaces.
-        if !catalog.holes().is_empty() {
-            catalog = Catalog::load(&folder).await?;
-        }
+        let catalog = Self::list(&folder).await?;
         Ok((!catalog.timelines().is_empty()).then(|| Self {
             location: place.to_string(),
             folder,
@@ -90,6 +86,26 @@ impl Archive {
             catalog: RefCell::new(Rc::new(catalog)),
             unusable: RefCell::default(),
         }))
+    }
+
+    /// Lists the archive again, to include what `backup follow` has stored since it was opened.
+    pub async fn refresh(&self) -> Result<(), CommandError> {
+        self.set_catalog(Self::list(&self.folder).await?);
+        Ok(())
+    }
+
+    async fn list(folder: &BackupLocation) -> Result<Catalog, CommandError> {
+        let catalog = Catalog::load(folder).await?;
+        // A listing is not atomic: it can miss both a merged chunk and the chunks that it replaces.
+        match catalog.holes().is_empty() {
+            true => Ok(catalog),
+            false => Catalog::load(folder).await,
+        }
+    }
+
+    fn set_catalog(&self, mut catalog: Catalog) {
+        catalog.remove(|name| self.unusable.borrow().contains_key(name));
+        self.catalog.replace(Rc::new(catalog));
     }
 
     /// Returns the catalog, excluding objects that were found to be unreadable.
@@ -178,7 +194,7 @@ impl Archive {
 
     /// Removes an unreadable object from the catalog, so that the caller can retry without it.
     async fn discard(&self, name: String, error: ReadError) -> Result<(), CommandError> {
-        let (damage, mut catalog) = match error {
+        let (damage, catalog) = match error {
             ReadError::Failed(error) => return Err(error),
             ReadError::Locked(why) => {
                 return Err(self.error_near(
@@ -198,10 +214,8 @@ impl Archive {
                 (Some(damage), Catalog::clone(&self.catalog()))
             }
         };
-        let mut unusable = self.unusable.borrow_mut();
-        unusable.insert(name, damage);
-        catalog.remove(|name| unusable.contains_key(name));
-        self.catalog.replace(Rc::new(catalog));
+        self.unusable.borrow_mut().insert(name, damage);
+        self.set_catalog(catalog);
         Ok(())
     }
 
