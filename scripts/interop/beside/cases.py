@@ -5,6 +5,7 @@ import json
 import random
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from etcd_guide import guide
@@ -43,7 +44,7 @@ def only_undo_writes(stack: contextlib.ExitStack) -> None:
             site.run(f"almadia {command}", "etcd does not record when", code=1)
         wait_for("a second snapshot", lambda: len(list(site.root.glob("backups/archive/*.db"))) > 1)
         follower.stop()
-    site.run(f"almadia undo /app/b --to-revision {point} --yes")
+    site.run("almadia undo /app/b --yes")
     expect([pair["key"] for pair in contents(site.member)], [encode("/app/b")], "the keys after the undo")
     min(site.root.glob("backups/archive/*.db")).unlink()
     site.run("almadia backup verify backups", "the first snapshot of timeline 1 is missing")
@@ -124,11 +125,23 @@ def compaction(stack: contextlib.ExitStack) -> None:
     site.compact()
     Follower(site, follow, timeline=3).expect_gap("compaction")
     site.run("almadia backup list backups", "after a gap", "other settings")
-    site.run("almadia history /app/a", f"up to revision {last} is compacted")
+    site.run("almadia history /app/a", f"up to revision {last} is compacted", f"reaches back to revision {last} (no")
     site.run(f"almadia undo /app/a --to-revision {missed}", f"nearest restorable point is revision {last}", code=1)
     site.run(f"almadia undo /app/a --to-revision {missed} --from backups", "is in a gap", code=1)
     site.run(f"almadia undo /app/a --to-revision {point} --from backups --yes")
     site.run("etcdctl get /app/a", "archived")
+
+
+def concurrent_compaction(stack: contextlib.ExitStack) -> None:
+    site, key = Site(stack), "/registry/configmaps/shop/a"
+    site.put(key, json.dumps({"metadata": {"uid": "1"}, "data": "saved"}))
+    site.run(f"etcdctl snapshot save saved.db; etcdctl del {key}")
+    with ThreadPoolExecutor(1) as pool:
+        undo = pool.submit(site.run, "almadia kube undo cm/a -n shop --from saved.db --settle 1s --yes", "1 restored")
+        while not undo.done():
+            site.member.call("kv/compaction", revision=site.put("/noise/", ""))
+        undo.result()
+    site.run(f"etcdctl get {key}", "saved")
 
 
 def restored_etcd(stack: contextlib.ExitStack) -> None:
@@ -161,7 +174,8 @@ def restored_etcd(stack: contextlib.ExitStack) -> None:
 
 def main() -> None:
     make_timeouts_retryable()
-    cases = {case.__name__: case for case in (guide, only_undo_writes, failures, compaction, restored_etcd)}
+    known = guide, only_undo_writes, failures, compaction, concurrent_compaction, restored_etcd
+    cases = {case.__name__: case for case in known}
     for name in sys.argv[1:] or cases:
         began = time.monotonic()
         with contextlib.ExitStack() as stack:

@@ -128,7 +128,10 @@ pub(crate) async fn run(
         outcome => outcome?,
     }
     if printer.count == 0 {
-        tell_line("almadia: no matching changes");
+        tell_line(&match &query.keys {
+            Some(keys) => format!("almadia: no matching changes; the {}", source.reach(keys).await),
+            None => "almadia: no matching changes".to_owned(),
+        });
     }
     Ok(EXIT_OK)
 }

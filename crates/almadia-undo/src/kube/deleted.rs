@@ -79,10 +79,8 @@ pub(super) async fn run(
     if let HistorySource::Archived(history) = &mut source {
         history.skipped = listing.skipped.to_vec();
     }
-    let query = arguments
-        .window
-        .query(&source, prefix_range(prefix.as_bytes()))
-        .await?;
+    let keys = prefix_range(prefix.as_bytes());
+    let query = arguments.window.query(&source, keys.clone()).await?;
     let mut segments = vec![HistorySegment::default()];
     // The deletions that were found before a failure are still listed.
     let outcome = listing.scan(&source, &query, &mut segments).await;
@@ -103,7 +101,10 @@ pub(super) async fn run(
     }
     flush(&mut text).and(outcome)?;
     if is_empty {
-        tell_line(&format!("almadia: no matching deletions under {prefix}"));
+        tell_line(&format!(
+            "almadia: no matching deletions under {prefix}; the {}",
+            source.reach(&keys).await
+        ));
     }
     Ok(EXIT_OK)
 }

@@ -59,7 +59,10 @@ pub(super) async fn run(
         .iter()
         .any(|prefix| range.key.starts_with(prefix))
     {
-        return Err(CommandError::failed(format!("the archive excludes {key}")));
+        return Err(CommandError::failed(format!(
+            "the {} excludes {key}",
+            source.name()
+        )));
     }
     let mut last = KeyValue::default();
     let mut visit = |pair: &KeyValue| {
@@ -70,7 +73,8 @@ pub(super) async fn run(
     if last.version == 0 {
         return Err(CommandError::failed(format!(
             "{key} does not exist at {when}; check the namespace, or select a version from 'almadia kube history' \
-             with --at or --revision"
+             with --at or --revision. The {}",
+            source.reach(&range).await
         )));
     }
     let object = if arguments.full {

@@ -68,8 +68,9 @@ pub(super) async fn run(
         ));
     } else if heading.is_some() {
         tell_line(&format!(
-            "almadia: no matching changes to {}",
-            printable(&range.key)
+            "almadia: no matching changes to {}; the {}",
+            printable(&range.key),
+            source.reach(&range).await
         ));
     }
     Ok(EXIT_OK)

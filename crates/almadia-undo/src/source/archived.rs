@@ -1,6 +1,7 @@
 //! Reads the history from an archive, and reports gaps in it.
 
 use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
 
 use almadia_archive::archive::{
     self, Archive, HistoryWindow, Timeline, TimelineFilter, WalkItem, is_placeholder,
@@ -12,12 +13,16 @@ use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
 use almadia_proto::mvccpb::KeyValue;
 
 use super::previous::{LatestVersions, OVERFLOW_NOTICE};
+use super::reach::describe_start;
 use super::selection::without;
 use super::{HistoryItem, HistoryPoint, HistoryQuery, HistoryVisitor, PointOrigin, tell_limits};
 use crate::history::diff::printable;
 
 /// If the archive's end is older than this, a notice reports where it ends.
 const STALE_MS: u64 = 60_000;
+/// Maximum wait for `backup follow`, which stores changes every second. The archive is then used as it is.
+const FOLLOWER_WAIT_MAX: Duration = Duration::from_secs(5);
+const FOLLOWER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// An archive, and the part of it that a command may use.
 pub(crate) struct ArchivedHistory {
@@ -88,8 +93,44 @@ impl ArchivedHistory {
 
     /// Returns the last archived revision, which after a rollback is not the highest one.
     pub(super) fn end(&self) -> Option<i64> {
+        self.own_end().map(|last| last.revision)
+    }
+
+    /// Waits until the archive has `revision`, unless its job appears to have stopped.
+    pub(crate) async fn wait_for(&self, revision: i64) -> Result<(), CommandError> {
+        let is_awaited =
+            |last: archive::RestorePoint| last.revision < revision && now_ms() <= last.time_ms + STALE_MS;
+        let deadline = Instant::now() + FOLLOWER_WAIT_MAX;
+        if self.end().is_some_and(|end| end < revision) {
+            self.archive.refresh().await?;
+        }
+        while self.own_end().is_some_and(is_awaited) && Instant::now() < deadline {
+            tokio::time::sleep(FOLLOWER_POLL_INTERVAL).await;
+            self.archive.refresh().await?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn describe_start(&self) -> String {
+        let starts = self
+            .archive
+            .intervals()
+            .into_iter()
+            .map(|interval| interval.first);
+        let starts = Vec::from_iter(starts.filter(|first| self.may_use(first.timeline)));
+        let Some(first) = starts.iter().min_by_key(|first| first.time_ms) else {
+            return "no restorable point".to_owned();
+        };
+        let start = describe_start(first.revision, first.time_ms);
+        match starts.len() {
+            1 => start,
+            count => format!("{start}, in {count} intervals that 'almadia backup list' shows"),
+        }
+    }
+
+    fn own_end(&self) -> Option<archive::RestorePoint> {
         let is_own = |last: &archive::RestorePoint| Some(last.timeline.cluster_id) == self.scope.cluster_id;
-        self.ends().into_iter().rfind(is_own).map(|last| last.revision)
+        self.ends().into_iter().rfind(is_own)
     }
 
     /// Returns the end point of each usable interval, in the order of writing.
@@ -330,7 +371,6 @@ mod tests {
     use almadia_proto::message;
     use almadia_proto::mvccpb::KeyValue;
     use std::path::Path;
-    use std::time::Duration;
 
     /// Writes an empty snapshot file at revision 1, and a chunk with revision 2.
     fn write_archive(folder: &Path, timeline: Timeline) {

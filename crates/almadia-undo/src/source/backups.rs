@@ -9,6 +9,7 @@ use almadia_archive::point::{RequestedPoint, format_point, format_time, now_ms};
 use almadia_client::error::CommandError;
 use almadia_client::output::tell_line;
 
+use super::reach::describe_start;
 use super::snapshot::SnapshotHistory;
 use super::{HistoryPoint, HistoryQuery, HistoryVisitor, PointOrigin};
 
@@ -80,6 +81,43 @@ impl BackupSeries {
         self.snapshot(index.unwrap_or(self.last()))
             .await?
             .changes(query, visit)
+    }
+
+    /// Describes the start of the newest snapshot's history, without opening another one.
+    pub(super) fn describe_start(&self) -> String {
+        let start = describe_start(self.newest.compacted, self.newest.oldest_time_ms.get());
+        match self.last() {
+            0 => start,
+            _ => format!("{start}, and older backups to {}", format_time(self.taken_ms(0))),
+        }
+    }
+
+    /// Returns the fingerprint of the snapshot that has the point. If one is `required`, it moves the point to that
+    /// snapshot, because a backup that was added since can have the same revision.
+    pub(crate) async fn pin(
+        &self,
+        point: &mut HistoryPoint,
+        required: Option<u64>,
+    ) -> Result<u64, CommandError> {
+        let PointOrigin::Backup(found) = point.origin else {
+            unreachable!("the series has resolved the point")
+        };
+        for index in (0..=found).rev() {
+            let snapshot = self.snapshot(index).await?;
+            if !(snapshot.compacted..=snapshot.revision).contains(&point.revision) {
+                break;
+            }
+            let fingerprint = snapshot.fingerprint()?;
+            if required.is_none_or(|required| required == fingerprint) {
+                point.origin = PointOrigin::Backup(index);
+                return Ok(fingerprint);
+            }
+        }
+        Err(CommandError::failed(format!(
+            "the snapshot at {} was replaced after the plan was made, so nothing was written; put it back, or make a new \
+             plan with --replan and without --plan-snapshot",
+            self.place
+        )))
     }
 
     /// Warns about a snapshot of another cluster. It is no error, because that cluster may be lost.
@@ -173,10 +211,7 @@ async fn open(
     }
     let reader = place.open_backup(name, identities).await?;
     if reader.as_ref().is_some_and(|reader| !reader.has_digest) {
-        tell_line(&format!(
-            "almadia: warning: {path} has no SHA-256, so its values are not verified; it is truncated, unless it is \
-             member/snap/db of etcd"
-        ));
+        place.warn_without_digest(name);
     }
     Ok(reader.map(|reader| Rc::new(SnapshotHistory::new(path, reader))))
 }

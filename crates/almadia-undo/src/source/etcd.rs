@@ -2,15 +2,17 @@
 
 use almadia_archive::key_range::contains;
 use almadia_archive::point::RequestedPoint;
-use almadia_client::cluster::Cluster;
+use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::etcd_history::{RevisionWatch, current_header, is_compacted};
-use almadia_client::key_range::prefix_range;
+use almadia_client::key_range::{KeyRange, prefix_range};
 use almadia_proto::almadia_v1::RevisionAtResponse;
+use almadia_proto::etcdserverpb::RangeRequest;
+use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::message;
 
 use super::live::compaction_notice;
-use super::{HistoryItem, HistoryQuery, HistoryVisitor, tell_limits};
+use super::{HistoryItem, HistoryQuery, HistoryVisitor, pager, tell_limits};
 
 /// Answers in place of `RevisionAt`. The oldest revision is looked up only if the target is before it.
 pub(super) async fn look_up(
@@ -22,8 +24,7 @@ pub(super) async fn look_up(
         RequestedPoint::Revision(revision)
             if revision < current_revision && is_compacted(cluster, revision).await? =>
         {
-            let mut watch = RevisionWatch::open(cluster, &prefix_range(b""), revision, false).await?;
-            oldest_revision = watch.next_past().await?.err().unwrap_or(revision + 1);
+            oldest_revision = self::oldest_revision(cluster, &prefix_range(b"")).await?;
         }
         RequestedPoint::Revision(_) | RequestedPoint::Age(0) => {}
         RequestedPoint::Time(_) | RequestedPoint::Age(_) => return Err(no_times()),
@@ -32,6 +33,22 @@ pub(super) async fn look_up(
         current_revision,
         oldest_revision
     }))
+}
+
+/// Returns the oldest readable revision, which only a watch reveals. It needs permission for no more than `keys`.
+pub(super) async fn oldest_revision(cluster: &Cluster, keys: &KeyRange) -> Result<i64, CommandError> {
+    let probe = RangeRequest {
+        key: keys.key.clone(),
+        revision: 1,
+        ..RangeRequest::default()
+    };
+    match cluster.ask(RetryPolicy::Freely, probe, KvClient::range).await {
+        Err(error) if pager::is_compacted(&error) => {
+            let mut watch = RevisionWatch::open(cluster, keys, 1, false).await?;
+            watch.next_past().await?.err().ok_or(error)
+        }
+        outcome => outcome.map(|_| 1),
+    }
 }
 
 /// Passes the changes to `visit`, with a notice where some were compacted.

@@ -214,6 +214,14 @@ fn visit_response(
     Ok(ControlFlow::Continue(()))
 }
 
+/// Returns the oldest revision to which the keys can go back, and its time or 0.
+pub(super) async fn oldest(cluster: &Cluster, keys: &super::KeyRange) -> Result<(i64, u64), CommandError> {
+    Ok(match revision_at(cluster, RequestedPoint::Age(0)).await? {
+        Some(found) => (found.oldest_revision, found.oldest_time_ms),
+        None => (etcd::oldest_revision(cluster, keys).await?, 0),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,6 +7,7 @@ mod etcd;
 mod live;
 pub(crate) mod pager;
 mod previous;
+mod reach;
 pub(crate) mod selection;
 mod snapshot;
 
@@ -30,6 +31,9 @@ use bytes::Bytes;
 use archived::ArchivedHistory;
 use backups::BackupSeries;
 use pager::RangePager;
+
+/// Maximum number of attempts at work that compactions overtake. The result of the last attempt counts.
+pub(crate) const OVERTAKEN_ATTEMPTS_MAX: u32 = 5;
 
 /// The origin of the history, on the command line.
 #[derive(Debug, clap::Args)]
@@ -65,6 +69,8 @@ pub(crate) struct HistoryPoint {
 #[derive(Clone, Copy, Debug)]
 enum PointOrigin {
     Cluster,
+    /// See [`HistoryPoint::or_newer`].
+    ClusterOrNewer,
     Archive(archive::RestorePoint),
     /// An index into a [`BackupSeries`].
     Backup(usize),
@@ -107,6 +113,15 @@ pub(crate) type VersionVisitor<'a> = &'a mut dyn FnMut(&KeyValue) -> Result<(), 
 pub(crate) type KeyFilter<'a> = &'a dyn Fn(&[u8]) -> bool;
 
 impl HistoryPoint {
+    /// The cluster's state at `revision`. Keys that are read after its compaction have their current versions.
+    pub fn or_newer(revision: i64) -> Self {
+        Self {
+            revision,
+            time_ms: 0,
+            origin: PointOrigin::ClusterOrNewer,
+        }
+    }
+
     /// Returns the archive timeline that contains the point.
     pub fn timeline(&self) -> Option<u32> {
         self.archived().map(|point| point.timeline.number)
@@ -207,7 +222,10 @@ impl<'a> HistorySource<'a> {
     /// The newest point.
     pub async fn latest(&self) -> Result<HistoryPoint, CommandError> {
         match self {
-            Self::Live(cluster) => live::latest(cluster).await,
+            Self::Live(cluster) => Ok(HistoryPoint {
+                origin: PointOrigin::ClusterOrNewer,
+                ..live::latest(cluster).await?
+            }),
             Self::Archived(history) => history.resolve(archive::RestoreTarget::Newest, None).await,
             Self::Backups(series) => Ok(series.latest()),
         }
@@ -228,7 +246,7 @@ impl<'a> HistorySource<'a> {
     /// Passes the changes to `visit`.
     pub async fn changes(&self, query: &HistoryQuery, visit: HistoryVisitor<'_>) -> Result<(), CommandError> {
         match self {
-            Self::Live(cluster) => live::changes(cluster, query, visit).await,
+            Self::Live(cluster) => read_live_changes(cluster, query, visit).await,
             Self::Archived(history) => history.changes(query, visit).await,
             Self::Backups(series) => series.changes(query, visit).await,
         }
@@ -273,7 +291,7 @@ impl<'a> HistorySource<'a> {
             }
             _ => unreachable!("the source has resolved the point"),
         };
-        let outcome = read_live_state(cluster, point.revision, range, is_wanted, visit).await;
+        let outcome = read_live_state(cluster, point, range, is_wanted, visit).await;
         if outcome.as_ref().is_err_and(pager::is_compacted) {
             // For the error with the nearest restorable point.
             live::resolve(cluster, RequestedPoint::Revision(point.revision)).await?;
@@ -288,16 +306,49 @@ fn tell_limits(limits: &str) {
     TOLD.call_once(|| tell_line(&format!("almadia: {limits}")));
 }
 
+/// Returns the oldest revision to which the cluster can take the keys back, or 0 if it does not tell.
+pub(crate) async fn oldest_live_revision(cluster: &Cluster, keys: &KeyRange) -> i64 {
+    live::oldest(cluster, keys)
+        .await
+        .map_or(0, |(revision, _)| revision)
+}
+
+/// Reads no further than the query's last time, and continues with a notice if a compaction overtakes the stream.
+async fn read_live_changes(
+    cluster: &Cluster,
+    query: &HistoryQuery,
+    visit: HistoryVisitor<'_>,
+) -> Result<(), CommandError> {
+    let mut query = query.clone();
+    if let Some(until_ms @ 1..) = query.until_ms
+        && let Ok(last) = live::resolve(cluster, RequestedPoint::Time(until_ms)).await
+    {
+        query.last_revision = query.last_revision.min(last.revision);
+    }
+    for _ in 1..OVERTAKEN_ATTEMPTS_MAX {
+        match live::changes(cluster, &query, visit).await {
+            // All changes so far are compacted, so the next stream repeats none. It would repeat events.
+            Err(error) if pager::is_compacted(&error) && !query.events => {}
+            outcome => return outcome,
+        }
+    }
+    live::changes(cluster, &query, visit).await
+}
+
 async fn read_live_state(
     cluster: &Cluster,
-    revision: i64,
+    HistoryPoint { revision, origin, .. }: HistoryPoint,
     range: &KeyRange,
     is_wanted: Option<KeyFilter<'_>>,
     visit: VersionVisitor<'_>,
 ) -> Result<(), CommandError> {
+    let next = async |pager: &mut RangePager<'_>| match origin {
+        PointOrigin::ClusterOrNewer => pager.next_or_newer().await,
+        _ => pager.next().await,
+    };
     let mut pager = RangePager::new(cluster, range, revision, is_wanted.is_some());
     let mut last_directory = None;
-    while let Some(pair) = pager.next().await? {
+    while let Some(pair) = next(&mut pager).await? {
         let Some(is_wanted) = is_wanted else {
             visit(&pair)?;
             continue;
@@ -306,7 +357,7 @@ async fn read_live_state(
         let directory = pair.key.slice(..slash.map_or(pair.key.len(), |slash| slash + 1));
         if is_wanted(&pair.key) && last_directory.as_ref() != Some(&directory) {
             let mut values = RangePager::new(cluster, &prefix_range(&directory), revision, false);
-            while let Some(pair) = values.next().await? {
+            while let Some(pair) = next(&mut values).await? {
                 visit(&pair)?;
             }
             last_directory = Some(directory);

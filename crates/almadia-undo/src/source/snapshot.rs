@@ -2,7 +2,7 @@
 //!
 //! A snapshot has no index by key, so every query is one pass over the file, which also verifies it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use almadia_archive::key_range::contains;
 use almadia_client::error::CommandError;
@@ -26,6 +26,8 @@ pub(crate) struct SnapshotHistory {
     /// The cluster time of the snapshot, or 0 if it has no times.
     pub(super) time_ms: u64,
     pub(super) lineage: u64,
+    /// The earliest time of a revision from `compacted` on. It is 0 until a pass has found one.
+    pub(super) oldest_time_ms: Cell<u64>,
     reader: RefCell<SnapshotReader>,
 }
 
@@ -37,6 +39,7 @@ impl SnapshotHistory {
             compacted: reader.compacted.get().max(1),
             time_ms: reader.time_ms,
             lineage: reader.lineage,
+            oldest_time_ms: Cell::new(0),
             reader: RefCell::new(reader),
         }
     }
@@ -48,7 +51,18 @@ impl SnapshotHistory {
     ) -> Result<(), CommandError> {
         let mut reader = self.reader.borrow_mut();
         let mut records = reader.records().map_err(|why| self.error(why))?;
-        records.try_for_each(|record| visit(&record.map_err(|why| self.error(why))?))
+        records.try_for_each(|record| {
+            let record = record.map_err(|why| self.error(why))?;
+            if self.oldest_time_ms.get() == 0 && record.mod_revision().get() >= self.compacted {
+                self.oldest_time_ms
+                    .set(record.provenance().map_or(0, |written| written.time_ms));
+            }
+            visit(&record)
+        })
+    }
+
+    pub(super) fn fingerprint(&self) -> Result<u64, CommandError> {
+        self.reader.borrow().fingerprint().map_err(|why| self.error(why))
     }
 
     /// Returns the last revision at or before a time, if the snapshot has its state.

@@ -24,9 +24,10 @@ pub(super) const KUBERNETES_PREFIX: &str = "/registry";
 #[command(after_help = "\
 Without --yes, the command only shows its plan. With --yes, it writes the earlier values as new revisions. A key that
 changes after the plan was made is reported as a conflict and left alone, and the exit code is 1. To resume an
-interrupted undo, run the same command again.
+interrupted undo, run the same command again. Without a point, one key goes back to just before its last change.
 
 Examples:
+  almadia undo /app/config
   almadia undo --prefix /app/ --to-time 10m
   almadia undo --prefix /app/ --to-time 10m --from s3://backups/prod --yes
   almadia undo /app/config --to-revision 4711 --yes
@@ -119,12 +120,21 @@ pub(super) struct CommonArguments {
     /// Treat every change after this revision as a conflict [default: the revision when the plan was made].
     #[arg(long, value_name = "REVISION", value_parser = point::revision)]
     pub plan_revision: Option<i64>,
+    /// Refuse a snapshot in --from other than the one with this fingerprint, which the plan's command includes.
+    #[arg(long, value_name = "HEX", requires = "from", value_parser = |text: &str| u64::from_str_radix(text.trim(), 16))]
+    pub plan_snapshot: Option<u64>,
     /// Make a new plan, instead of continuing one that was shown or interrupted.
     #[arg(long)]
     pub replan: bool,
     /// Apply the plan.
     #[arg(short, long)]
     pub yes: bool,
+}
+
+impl CommonArguments {
+    pub fn has_point(&self) -> bool {
+        self.point.to_time.is_some() || self.point.to_revision.is_some()
+    }
 }
 
 impl UndoArguments {
@@ -152,8 +162,7 @@ impl UndoArguments {
         let range = self.keys.range()?.ok_or_else(|| {
             CommandError::usage("specify what to undo: a key, --prefix PREFIX or --kubernetes-namespace NAME")
         })?;
-        let (point, source) = (&self.common.point, &self.common.source);
-        if point.to_time.is_none() && point.to_revision.is_none() && source.from.is_none() {
+        if !range.end.is_empty() && !self.common.has_point() && self.common.source.from.is_none() {
             return Err(no_point());
         }
         Ok(UndoSelection::Keys(range))
@@ -198,7 +207,9 @@ impl KubeUndoArguments {
 }
 
 pub(super) fn no_point() -> CommandError {
-    CommandError::usage("specify the point to go back to with --to-time or --to-revision")
+    CommandError::usage(
+        "specify the point to go back to with --to-time or --to-revision; only one key needs none",
+    )
 }
 
 /// Parses a namespace name, including the `namespace/NAME` form that kubectl prints.
@@ -249,6 +260,7 @@ mod tests {
             to_time_ms: 0,
             timeline: None,
             plan_revision: 9,
+            snapshot: None,
             is_object_only: false,
             is_started: false,
             saved_at_ms: 0,
@@ -280,6 +292,6 @@ mod tests {
             );
             assert_eq!(second.common.source.from, first.common.source.from);
         }
-        assert!(parse("undo a").request().is_err() && parse("undo --to-time 10m").request().is_err());
+        assert!(parse("undo a b").request().is_err() && parse("undo --to-time 10m").request().is_err());
     }
 }

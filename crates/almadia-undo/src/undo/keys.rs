@@ -43,7 +43,8 @@ impl KeyPlan {
         if (is_resumed || reporter.count(UndoAction::Done) > 0)
             && !revisions::recover(cluster, range, steps, started_after, &mut reporter.revisions).await?
         {
-            let note = "After a compaction, the reverse command leaves out the writes of any earlier run.";
+            let note = "After a compaction, the reverse command may leave out writes of an earlier run: those in flight \
+                when it stopped, or all if it ran on another machine.";
             reporter.notes.push(note.to_owned());
         }
         self.verify(cluster, reported.finish()?, reporter).await

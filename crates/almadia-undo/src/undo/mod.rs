@@ -10,6 +10,7 @@ mod keys;
 mod kubernetes;
 mod overview;
 mod plan;
+mod progress;
 mod report;
 mod request;
 mod revisions;
@@ -17,6 +18,7 @@ mod saved;
 mod spool;
 mod state;
 mod step;
+mod target;
 
 use almadia_archive::key_range::{is_within, overlaps};
 use almadia_archive::point::{RequestedPoint, format_point, format_time, now_ms};
@@ -31,7 +33,7 @@ use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use crate::history::diff::printable;
-use crate::source::{HistoryPoint, HistorySource};
+use crate::source::{HistoryPoint, HistorySource, OVERTAKEN_ATTEMPTS_MAX, oldest_live_revision};
 pub(crate) use arguments::KubeUndoArguments;
 pub use arguments::UndoArguments;
 use copy::{CopyFile, CopySection, EarlierState};
@@ -39,6 +41,7 @@ use keys::KeyPlan;
 use kubernetes::undo_point::UndoPointFinder;
 use kubernetes::{ObjectPlan, UndoTarget};
 use plan::{RangeComparison, RangeDiff};
+use progress::ProgressFile;
 use report::Reporter;
 pub(crate) use report::shell_word;
 use request::{UndoRequest, UndoSelection};
@@ -75,8 +78,8 @@ async fn execute<'a>(
     cluster: &'a Cluster,
     output: Output,
 ) -> Result<u8, CommandError> {
-    let arguments = request.common;
-    let header = current_header(cluster, &request.range()).await?;
+    let (arguments, range) = (request.common, request.range());
+    let header = current_header(cluster, &range).await?;
     if let Some(revision) = arguments
         .plan_revision
         .filter(|revision| *revision > header.revision)
@@ -88,21 +91,47 @@ async fn execute<'a>(
     }
     source.restrict_to(cluster, header.cluster_id).await?;
     saved::remove_expired();
-    let mut undo = UndoRun {
-        cluster_id: header.cluster_id,
-        file: PlanFile::new(request.identity(header.cluster_id)),
-        reporter: Reporter::new(output, arguments.yes, arguments.full),
-        request,
-        cluster,
-        source,
+    let (live, mut attempt) = (HistorySource::Live(cluster), 1);
+    // A compaction can take away revisions that planning has yet to read. Nothing is written so far, so it starts again.
+    let (mut undo, revision, (plan, mut work)) = loop {
+        let oldest = oldest_live_revision(cluster, &range).await;
+        if let HistorySource::Archived(history) = &source
+            && !arguments.has_point()
+        {
+            history.wait_for(oldest).await?;
+        }
+        let revision = current_header(cluster, &single(&range.key)).await?.revision;
+        let mut undo = UndoRun {
+            cluster_id: header.cluster_id,
+            file: PlanFile::new(request.identity(header.cluster_id)),
+            reporter: Reporter::new(output, arguments.yes, arguments.full),
+            request: request.clone(),
+            cluster,
+            source: &source,
+            live: &live,
+            has_gaps: false,
+            is_before_first_write: false,
+        };
+        let mut prepared = undo.prepare(revision).await;
+        let is_final = attempt == OVERTAKEN_ATTEMPTS_MAX
+            || oldest_live_revision(cluster, &range).await <= oldest
+            || !(undo.has_gaps
+                || prepared
+                    .as_mut()
+                    .map_or(Ok(true), |(_, work)| work.has_conflicts())?);
+        if is_final {
+            break (undo, revision, prepared?);
+        }
+        tell_line("almadia: the cluster was compacted meanwhile; planning again");
+        attempt += 1;
     };
-    let (mut origin, plan) = undo.choose_revisions(header.revision).await?;
-    undo.reject_later_deletion(&plan, header.revision).await?;
-    let mut work = undo.work(&mut origin, &plan).await?;
     let command = match arguments.yes {
-        true => undo.apply(&mut work, plan, header.revision).await?,
+        true => undo.apply(&mut work, plan, revision).await?,
         false => undo.show(&mut work, &plan)?,
     };
+    undo.reporter
+        .text_notes
+        .push(format!("The {}.", source.reach(&range).await));
     undo.explain(&plan);
     undo.reporter.finish(&plan, command)
 }
@@ -140,19 +169,50 @@ impl PlannedWrites {
         let keys = self.keys.iter_mut().map(|keys| &mut keys.steps);
         keys.chain(self.objects.iter_mut().map(ObjectPlan::steps))
     }
+
+    fn has_conflicts(&mut self) -> Result<bool, CommandError> {
+        let mut has_conflicts = false;
+        for steps in self.steps() {
+            while let Some(step) = steps.read()? {
+                has_conflicts |= step.action() == UndoAction::Conflict;
+            }
+            steps.seek(0)?;
+        }
+        Ok(has_conflicts)
+    }
 }
 
 /// One run of the command.
 struct UndoRun<'a> {
     request: UndoRequest<'a>,
     cluster: &'a Cluster,
-    source: HistorySource<'a>,
+    source: &'a HistorySource<'a>,
+    /// The cluster's own history, which replaces an archive that ends before the point.
+    live: &'a HistorySource<'a>,
+    /// Whether history is missing after the change that is undone.
+    has_gaps: bool,
+    /// Whether the given time is before the cluster's first write.
+    is_before_first_write: bool,
     cluster_id: u64,
     file: PlanFile,
     reporter: Reporter,
 }
 
 impl UndoRun<'_> {
+    /// Makes the plan, without writing or printing it.
+    async fn prepare(&mut self, current_revision: i64) -> Result<(SavedPlan, PlannedWrites), CommandError> {
+        let (mut origin, mut plan) = self.choose_revisions(current_revision).await?;
+        if let (HistorySource::Backups(series), EarlierState::History(point)) = (self.source, &mut origin) {
+            plan.snapshot = Some(
+                series
+                    .pin(point, self.request.common.plan_snapshot.or(plan.snapshot))
+                    .await?,
+            );
+        }
+        self.reject_later_deletion(&plan, current_revision).await?;
+        Ok((plan, self.work(&mut origin, &plan).await?))
+    }
+
     /// Takes the revisions of the plan from an earlier run of the same command, or else from the arguments.
     async fn choose_revisions(
         &mut self,
@@ -184,24 +244,7 @@ impl UndoRun<'_> {
             ));
             return Ok((point, saved));
         }
-        let mut is_object_only = false;
-        let point = match (self.source.undo_target(&arguments.point), &self.request.subject) {
-            (Ok(Some(target)), _) => self.locate(target, None).await?,
-            (Ok(None), UndoSelection::Object(named)) => {
-                let moment = self.search(current_revision).find(named).await?;
-                is_object_only = !moment.is_deletion;
-                self.narrow(is_object_only);
-                self.reporter.notes.extend(moment.notes);
-                self.reporter.text_notes.extend(moment.recent);
-                self.locate(RequestedPoint::Revision(moment.revision), moment.timeline)
-                    .await?
-            }
-            (Ok(None), UndoSelection::Keys(_)) => return Err(arguments::no_point()),
-            (Err(bad), _) => {
-                let nearest = self.source.nearest(bad.guess).await;
-                return Err(bad.into_error(nearest));
-            }
-        };
+        let (point, is_object_only) = self.choose_target(current_revision).await?;
         let (to_time_ms, timeline) = match &point {
             EarlierState::History(point) => (point.time_ms, point.timeline()),
             EarlierState::Copy(_) => (0, None),
@@ -211,6 +254,7 @@ impl UndoRun<'_> {
             to_time_ms,
             timeline,
             plan_revision: arguments.plan_revision.unwrap_or(current_revision),
+            snapshot: None,
             is_object_only,
             is_started: false,
             saved_at_ms: now_ms(),
@@ -251,9 +295,10 @@ impl UndoRun<'_> {
 
     fn search(&self, revision: i64) -> UndoPointFinder<'_> {
         UndoPointFinder {
-            source: &self.source,
+            source: self.source,
             cluster: self.cluster,
             request: &self.request,
+            first_revision: 0,
             revision,
         }
     }
@@ -267,8 +312,10 @@ impl UndoRun<'_> {
         // A plan with an explicit point needs no event in the history, so finding none is no error.
         if let UndoSelection::Object(named) = &self.request.subject
             && plan.plan_revision < current_revision
-            && let Some(moment) = self.search(current_revision).find_deletion(named).await?
-            && moment.revision >= plan.plan_revision
+            && let Some(moment) = self
+                .search(current_revision)
+                .find_deletion_after(named, plan.plan_revision)
+                .await?
         {
             return Err(CommandError::failed(format!(
                 "{} was deleted at revision {}, after the plan was made, so nothing was written. To undo that deletion, run \
@@ -286,18 +333,25 @@ impl UndoRun<'_> {
         target: RequestedPoint,
         mut timeline: Option<u32>,
     ) -> Result<HistoryPoint, CommandError> {
-        // The archive may not have reached a deletion of a moment ago.
-        if let (UndoSelection::Object(_), RequestedPoint::Revision(revision)) =
-            (&self.request.subject, target)
-            && self.request.common.point.timeline.is_none()
+        let common = self.request.common;
+        let may_be_searched = match &self.request.subject {
+            UndoSelection::Object(_) => true,
+            UndoSelection::Keys(range) => {
+                range.end.is_empty() && (!common.has_point() || common.plan_revision.is_some())
+            }
+        };
+        // The archive may not have reached a change of a moment ago.
+        if let RequestedPoint::Revision(revision) = target
+            && may_be_searched
+            && common.point.timeline.is_none()
             && self.source.archive_end().is_some_and(|end| revision > end)
         {
-            (self.source, timeline) = (HistorySource::Live(self.cluster), None);
+            (self.source, timeline) = (self.live, None);
         }
         self.source.resolve(target, timeline).await
     }
 
-    /// Returns the prefixes excluded from the archive. Fails if they cover all selected keys.
+    /// Returns the prefixes excluded from the source. Fails if they cover all selected keys.
     async fn excluded(&mut self, point: HistoryPoint) -> Result<Vec<Bytes>, CommandError> {
         let range = self.request.range();
         let required = match &self.request.subject {
@@ -306,15 +360,21 @@ impl UndoRun<'_> {
         };
         let excluded = self.source.excluded(point).await?;
         for prefix in excluded.iter().filter(|prefix| overlaps(&range, prefix)) {
-            let text = format!("archive excludes the keys under {}", printable(prefix));
+            let text = format!(
+                "{} excludes the keys under {}",
+                self.source.name(),
+                printable(prefix)
+            );
             if is_within(&required, prefix) {
                 return Err(CommandError::failed(format!(
                     "the {text}, so they cannot be restored from it"
                 )));
             }
-            self.reporter
-                .notes
-                .push(format!("The {text}, which are left as they are."));
+            let notes = match self.source {
+                HistorySource::Live(_) => &mut self.reporter.text_notes,
+                _ => &mut self.reporter.notes,
+            };
+            notes.push(format!("The {text}, which are left as they are."));
         }
         Ok(excluded)
     }
@@ -328,7 +388,7 @@ impl UndoRun<'_> {
             EarlierState::History(point) => self.excluded(*point).await?,
             EarlierState::Copy(_) => Vec::new(),
         };
-        let (request, source) = (&self.request, &self.source);
+        let (request, source) = (&self.request, self.source);
         let mut rules = UndoPolicy {
             deletes_created: request.keys.delete_created,
             expired_leases: request.keys.expired_leases,
@@ -353,8 +413,8 @@ impl UndoRun<'_> {
                     objects,
                     has_keys,
                 } = comparison.with(self.cluster, plan.plan_revision).await?;
-                if !has_keys {
-                    return Err(no_match(range, plan.to_revision));
+                if !has_keys && !self.is_before_first_write {
+                    return Err(no_match(range, plan.to_revision, &source.reach(range).await));
                 }
                 (
                     Some(KeyPlan { comparison, steps }),
@@ -459,6 +519,12 @@ impl UndoRun<'_> {
                 "almadia: going back to {point}; the plan could not be saved ({error}), so if interrupted, run: {resume}"
             ),
         });
+        let identity = self.request.selection_identity(self.cluster_id);
+        if let Some(directory) = saved::state_directory()
+            && let Ok((file, earlier)) = ProgressFile::open(&directory, &identity, &plan, current_revision)
+        {
+            (reporter.progress, reporter.revisions) = (Some(file), earlier);
+        }
         let cluster = apply::patient(self.cluster);
         let started_after = if was_started {
             plan.plan_revision
@@ -474,6 +540,21 @@ impl UndoRun<'_> {
             outcome.map_err(|error| stopped(&error, reporter.write_count()))?;
         }
         self.file.remove();
+        reporter
+            .progress
+            .take()
+            .into_iter()
+            .for_each(ProgressFile::remove);
+        if let Some(first) = reporter
+            .revisions
+            .first()
+            .filter(|first| **first <= current_revision)
+            && *first <= oldest_live_revision(self.cluster, &self.request.range()).await
+        {
+            let note =
+                "The writes of an earlier run are compacted, so reversing them needs --from and an archive.";
+            reporter.notes.push(note.to_owned());
+        }
         // After a conflict or a failure, the copy may have the only remaining version of a key.
         if !self.reporter.is_incomplete()
             && let Some(file) = self.copy_file(plan.to_revision)
@@ -543,9 +624,10 @@ async fn earlier_keys(
     }
 }
 
-fn no_match(range: &KeyRange, revision: i64) -> CommandError {
+fn no_match(range: &KeyRange, revision: i64, reach: &str) -> CommandError {
     CommandError::failed(format!(
-        "no key matches {}, neither at revision {} nor now; check the spelling{}, or find the point with 'almadia history'",
+        "no key matches {}, neither at revision {} nor now; check the spelling{}, or find the point with \
+         'almadia history'. The {reach}",
         printable(&range.key),
         revision,
         if range.end.is_empty() {

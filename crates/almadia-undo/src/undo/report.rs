@@ -9,6 +9,7 @@ use almadia_client::output::{insert_bytes, print_on};
 use serde_json::{Map, json};
 
 use super::overview::ObjectOverview;
+use super::progress::ProgressFile;
 use super::saved::SavedPlan;
 use super::step::{UndoAction, UndoStep};
 use crate::history::diff::printable;
@@ -32,6 +33,8 @@ pub(super) struct Reporter {
     counts: [u64; WORDS.len()],
     /// The revisions that the undo wrote.
     pub revisions: BTreeSet<i64>,
+    /// Keeps those revisions for a later run.
+    pub progress: Option<ProgressFile>,
     /// Whether a key was written with a lease.
     pub has_leases: bool,
     /// The revision at which the result was compared with the earlier state.
@@ -51,6 +54,7 @@ impl Reporter {
             is_applied,
             counts: Default::default(),
             revisions: BTreeSet::new(),
+            progress: None,
             has_leases: false,
             verified_revision: None,
             notes: Vec::new(),
@@ -83,7 +87,12 @@ impl Reporter {
     /// Prints a step, with the revision that wrote it. Only the diff of a Kubernetes object shows values.
     pub fn step(&mut self, step: &UndoStep, revision: Option<i64>) -> Result<(), CommandError> {
         self.counts[step.action() as usize] += 1;
-        self.revisions.extend(revision);
+        if let Some(revision) = revision
+            && self.revisions.insert(revision)
+            && let Some(progress) = &mut self.progress
+        {
+            progress.push(revision);
+        }
         self.has_leases |= step.lease != 0 && (step.is_write() || step.action() == UndoAction::Done);
         if !step.advice.is_empty() && !self.notes.contains(&step.advice) {
             self.notes.push(step.advice.clone());

@@ -17,6 +17,7 @@ use crate::history::diff::printable;
 const OVERWRITE_LEASES: &str = "--live-leases overwrite";
 
 /// The checked arguments of `almadia undo` or `almadia kube undo`.
+#[derive(Clone)]
 pub(super) struct UndoRequest<'a> {
     pub subject: UndoSelection,
     /// The raw `--kubernetes-prefix` value, and the key layout derived from it.
@@ -27,6 +28,7 @@ pub(super) struct UndoRequest<'a> {
 }
 
 /// The keys that an undo targets.
+#[derive(Clone)]
 pub(super) enum UndoSelection {
     Keys(KeyRange),
     Object(NamedObject),
@@ -97,6 +99,10 @@ impl UndoRequest<'_> {
     pub fn apply_command(&self, plan: &SavedPlan) -> String {
         let mut flags = self.plan_flags(plan);
         flags.insert(1, format!("--plan-revision {}", plan.plan_revision));
+        flags.extend(
+            plan.snapshot
+                .map(|snapshot| format!("--plan-snapshot {snapshot:016x}")),
+        );
         flags.extend(revisions::flags(&self.keys.written_in));
         flags.extend(
             self.common

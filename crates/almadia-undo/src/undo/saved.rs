@@ -25,6 +25,8 @@ pub(super) struct SavedPlan {
     pub timeline: Option<u32>,
     /// The cluster's revision when the plan was made.
     pub plan_revision: i64,
+    /// The fingerprint of the snapshot that contains the target revision.
+    pub snapshot: Option<u64>,
     /// Whether the plan undoes a change of a named object, which involves no dependents.
     pub is_object_only: bool,
     /// Whether a run has begun to write.
@@ -97,6 +99,7 @@ impl PlanFile {
                 .as_u64()
                 .and_then(|number| number.try_into().ok()),
             plan_revision: saved["plan_revision"].as_i64()?,
+            snapshot: saved["snapshot"].as_u64(),
             is_object_only: saved["is_object_only"] == true,
             is_started: saved["is_started"].as_bool()?,
             saved_at_ms: saved["saved_at_ms"].as_u64()?,
@@ -114,6 +117,7 @@ impl PlanFile {
             "to_time_ms": plan.to_time_ms,
             "timeline": plan.timeline,
             "plan_revision": plan.plan_revision,
+            "snapshot": plan.snapshot,
             "is_object_only": plan.is_object_only,
             "is_started": plan.is_started,
             "saved_at_ms": plan.saved_at_ms,
@@ -143,6 +147,7 @@ mod tests {
         to_time_ms: 900,
         timeline: Some(2),
         plan_revision: 9,
+        snapshot: Some(u64::MAX),
         is_object_only: true,
         is_started: false,
         saved_at_ms: 1000,

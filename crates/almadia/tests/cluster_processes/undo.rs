@@ -1,9 +1,11 @@
 //! Tests `almadia history` and `almadia undo`, with and without an archive.
 
 mod by_name;
+mod compactions;
 mod model;
 mod namespace;
 mod plans;
+mod points;
 mod reading;
 mod snapshots;
 
@@ -23,11 +25,15 @@ impl UndoFixture {
     }
 
     fn command(&self, line: &str) -> Command {
+        self.command_at(line, &self.0.urls[0])
+    }
+
+    fn command_at(&self, line: &str, endpoint: &str) -> Command {
         let mut command = Command::new(PROGRAM);
         command
             .args(line.split_whitespace())
             .current_dir(self.0.directory());
-        command.args(["--endpoints", &self.0.urls[0], "--timeout", "60s"]);
+        command.args(["--endpoints", endpoint, "--timeout", "60s"]);
         command.env("XDG_STATE_HOME", self.0.directory());
         command
     }
@@ -54,6 +60,11 @@ impl UndoFixture {
 
     async fn put(&self, key: &str, value: &str) -> i64 {
         self.0.client(0).await.put(key, value).await.unwrap()
+    }
+
+    /// Compacts all revisions so far.
+    async fn compact(&self) {
+        self.run_all(&[&format!("compact {}", self.put("/other", "").await)]);
     }
 
     /// Starts to archive all keys but the excluded ones in the directory `archive`, and waits for the first snapshot.

@@ -46,6 +46,13 @@ pub(super) struct ObjectHistory {
     pub account: Option<Vec<ObjectWrite>>,
 }
 
+impl ObjectWrite {
+    /// Whether the write leaves the key with this modification revision, or absent for `None`.
+    pub fn results_in(&self, current: Option<i64>) -> bool {
+        current == (self.phase != ObjectPhase::Removed).then_some(self.revision)
+    }
+}
+
 impl ObjectHistory {
     /// Finds the mark of an uninstall in the history of an encrypted Helm record. Helm writes a release's last record twice
     /// to deploy it, so a third write that directly precedes the removal is the mark.
@@ -66,8 +73,7 @@ impl ObjectHistory {
     /// The first write of the latest deletion or change, and whether it is a deletion. `current` is the modification
     /// revision of the object that exists now, if any. `None` if the history misses that write.
     pub fn latest(&self, current: Option<i64>, includes_changes: bool) -> Option<(&ObjectWrite, bool)> {
-        let last = self.writes.last()?;
-        if current != (last.phase != ObjectPhase::Removed).then_some(last.revision) {
+        if !self.writes.last()?.results_in(current) {
             return None;
         }
         let mut lives = self.lives();

@@ -31,7 +31,6 @@ mod volumes;
 
 use std::collections::BTreeSet;
 
-use almadia_archive::point::RequestedPoint;
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::{KeyRange, prefix_range};
@@ -46,7 +45,7 @@ use super::revisions::visit_changes;
 use super::spool::Spool;
 use super::step::{UndoPolicy, UndoStep};
 use super::{current_header, single};
-use crate::source::HistorySource;
+use crate::source::{HistoryPoint, HistorySource};
 use helm::HelmRelease;
 use inventory::{CLAIMS, Entry, Inventory, ObjectScope, SERVICES, VOLUMES};
 use planner::{Planner, WritePurpose};
@@ -55,6 +54,9 @@ use round::RestoreRound;
 /// A note on what is not restored, printed with every namespace plan.
 pub(super) const LIMITS: &str = "Only the objects come back. Volumes and load balancers that were really deleted are gone, \
     and containers start anew.";
+
+/// Maximum number of revisions that are replayed to update the current state. Beyond it, the state is read again.
+const REPLAYED_REVISIONS_MAX: i64 = 100_000;
 
 /// An object that the user selected by name.
 #[derive(Clone, Debug)]
@@ -147,7 +149,8 @@ impl ObjectPlan {
             layout,
             range,
         };
-        let (mut planner, mut revision) = load_planner(source, cluster, origin, scope, goal, rules).await?;
+        let mut planner = load_planner(source, cluster, origin, scope, goal, rules).await?;
+        let mut revision = rules.plan_revision;
         if planner
             .goal
             .named_key()
@@ -155,9 +158,10 @@ impl ObjectPlan {
         {
             return Err(CommandError::failed(format!(
                 "{} did not exist at revision {}; check the name and the namespace, or give another point with \
-                 --to-revision or --to-time",
+                 --to-revision or --to-time. The {}",
                 request.describe(),
-                origin.revision()
+                origin.revision(),
+                source.reach(&request.range()).await
             )));
         }
         catch_up(cluster, &mut planner.current, &mut revision).await?;
@@ -270,7 +274,7 @@ impl ObjectPlan {
     }
 }
 
-/// Reads the states, and widens the scope until it has all dependents. Also returns the revision of the current state.
+/// Reads the states, and widens the scope until it has all dependents.
 async fn load_planner(
     source: &HistorySource<'_>,
     cluster: &Cluster,
@@ -278,7 +282,7 @@ async fn load_planner(
     mut scope: ObjectScope,
     mut goal: UndoTarget,
     rules: UndoPolicy,
-) -> Result<(Planner, i64), CommandError> {
+) -> Result<Planner, CommandError> {
     match &goal {
         UndoTarget::Keys(keys) => scope.widen(keys),
         UndoTarget::Named(named) => scope.widen([&named.key]),
@@ -292,7 +296,7 @@ async fn load_planner(
             has_all_services: earlier.of(SERVICES).next().is_some(),
             ..scope.clone()
         };
-        let (current, revision) = load_live(cluster, &live_scope, rules.plan_revision).await?;
+        let current = load_live(cluster, &live_scope, rules.plan_revision).await?;
         let mut planned = current.clone();
         if let EarlierState::Copy(copy) = origin
             && copy.plan_revision == rules.plan_revision
@@ -308,43 +312,50 @@ async fn load_planner(
         let mut planner = Planner::new(goal.clone(), rules, earlier, planned);
         planner.current = current;
         if !scope.widen(&planner.selected) {
-            return Ok((planner, revision));
+            return Ok(planner);
         }
     }
 }
 
-/// Reads the cluster at `revision`, or else at the current one if that is compacted. Returns the revision that it read.
-async fn load_live(
-    cluster: &Cluster,
-    scope: &ObjectScope,
-    revision: i64,
-) -> Result<(Inventory, i64), CommandError> {
-    let live = HistorySource::Live(cluster);
-    let point = match live.resolve(RequestedPoint::Revision(revision), None).await {
-        Ok(point) => point,
-        Err(_) => live.latest().await?,
-    };
-    Ok((Inventory::load(&live, point, scope).await?, point.revision))
+/// Reads the cluster at `revision`. If that is compacted, objects may be newer, and [`catch_up`] reads them again.
+async fn load_live(cluster: &Cluster, scope: &ObjectScope, revision: i64) -> Result<Inventory, CommandError> {
+    Inventory::load(
+        &HistorySource::Live(cluster),
+        HistoryPoint::or_newer(revision),
+        scope,
+    )
+    .await
 }
 
-/// Applies the changes made since `revision` to the inventory. Returns the keys that may have changed.
+/// Applies the changes made since `revision` to the inventory. Returns the keys whose objects were changed or removed.
 async fn catch_up(
     cluster: &Cluster,
     state: &mut Inventory,
     revision: &mut i64,
-) -> Result<Vec<Bytes>, CommandError> {
-    let (range, mut changed) = (state.scope.range.clone(), Vec::new());
+) -> Result<BTreeSet<Bytes>, CommandError> {
+    let (range, mut changed) = (state.scope.range.clone(), BTreeSet::new());
     let now = current_header(cluster, &single(&range.key)).await?.revision;
     let record = |pair: &KeyValue| {
-        changed.push(Bytes::copy_from_slice(&pair.key));
+        changed.extend(state.get(&pair.key).map(|entry| entry.key.clone()));
         state.record(pair)
     };
-    let outcome = visit_changes(&HistorySource::Live(cluster), &range, *revision + 1..=now, record).await;
+    let live = HistorySource::Live(cluster);
+    let is_replayed = now - *revision <= REPLAYED_REVISIONS_MAX
+        && matches!(
+            visit_changes(&live, &range, *revision + 1..=now, record).await,
+            Ok(true)
+        );
     *revision = now;
     // After a compaction or a broken stream, the state is read again.
-    if !matches!(outcome, Ok(true)) {
-        changed.extend(state.entries.keys().cloned());
-        (*state, *revision) = load_live(cluster, &state.scope, now).await?;
+    if !is_replayed {
+        let newer = load_live(cluster, &state.scope, now).await?;
+        let differs = |old: &&Entry| {
+            newer
+                .get(&old.key)
+                .is_none_or(|new| new.mod_revision != old.mod_revision)
+        };
+        changed.extend(state.iter().filter(differs).map(|entry| entry.key.clone()));
+        *state = newer;
     }
     Ok(changed)
 }

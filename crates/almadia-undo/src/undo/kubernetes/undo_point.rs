@@ -1,4 +1,4 @@
-//! Finds the revision just before a named object's deletion or last change.
+//! Finds the revision just before the deletion or last change of an object or key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -19,7 +19,7 @@ use super::{NamedObject, changes, content};
 use crate::history::render::author_text;
 use crate::source::pager::RangePager;
 use crate::source::{HistoryItem, HistoryQuery, HistorySource};
-use crate::undo::request::{UndoRequest, describe};
+use crate::undo::request::{UndoRequest, UndoSelection, describe};
 use crate::undo::revisions::query;
 use crate::undo::single;
 
@@ -32,7 +32,8 @@ pub(in crate::undo) struct UndoPoint {
     pub timeline: Option<u32>,
     pub is_deletion: bool,
     /// Notes on the change being undone, and on missing later history.
-    pub notes: Vec<String>,
+    pub note: String,
+    pub gaps: Vec<String>,
     /// The lines that list the object's recent changes.
     pub recent: Vec<String>,
 }
@@ -40,29 +41,74 @@ pub(in crate::undo) struct UndoPoint {
 /// Indicates that the object's latest event is not in the history. Contains the current object, if any.
 struct EventNotFound(Option<KeyValue>);
 
-/// Searches the history up to `revision` for an undo point.
+/// Searches the history from `first_revision` to `revision` for an undo point.
 pub(in crate::undo) struct UndoPointFinder<'a> {
     pub source: &'a HistorySource<'a>,
     pub cluster: &'a Cluster,
     pub request: &'a UndoRequest<'a>,
+    pub first_revision: i64,
     pub revision: i64,
 }
 
 impl UndoPointFinder<'_> {
     /// Finds the undo point. Fails if the latest event is missing, since an older one would restore stale objects.
     pub async fn find(&self, named: &NamedObject) -> Result<UndoPoint, CommandError> {
-        self.try_find(named)
-            .await?
-            .map_err(|EventNotFound(current)| self.not_found(named, current.as_ref()))
+        match self.try_find(named).await? {
+            Ok(point) => Ok(point),
+            Err(EventNotFound(current)) => Err(self.not_found(named, current.as_ref()).await),
+        }
     }
 
-    /// Returns the point just before the object's deletion, if the deletion is its latest event.
-    pub async fn find_deletion(&self, named: &NamedObject) -> Result<Option<UndoPoint>, CommandError> {
-        Ok(self
-            .try_find(named)
-            .await?
-            .ok()
-            .filter(|moment| moment.is_deletion))
+    /// Finds the point before the last write to a key. For the key of an object, it prefers that of [`Self::find`].
+    pub async fn find_for_key(&self, key: &Bytes) -> Result<UndoPoint, CommandError> {
+        let named = NamedObject {
+            key: key.clone(),
+            has_dependents: false,
+            is_deletion_only: false,
+        };
+        if self.request.layout.parse(key).is_some()
+            && let Ok(point) = self.try_find(&named).await?
+        {
+            return Ok(point);
+        }
+        let current = self.current(key).await?.map(|pair| pair.mod_revision);
+        let last = self.since(current.unwrap_or(0)).writes(key).await?.pop();
+        let Some(last) = last.filter(|last| last.results_in(current)) else {
+            return Err(self.not_found(&named, None).await);
+        };
+        Ok(UndoPoint {
+            revision: last.revision - 1,
+            timeline: last.timeline,
+            is_deletion: current.is_none(),
+            note: format!(
+                "The last change of {} was at {}.",
+                self.request.describe(),
+                last.origin
+            ),
+            gaps: gap_notes(&last).collect(),
+            recent: Vec::new(),
+        })
+    }
+
+    /// Returns the point just before the object's deletion, if that is its latest event and began after `revision`.
+    pub async fn find_deletion_after(
+        &self,
+        named: &NamedObject,
+        revision: i64,
+    ) -> Result<Option<UndoPoint>, CommandError> {
+        let is_later = |point: &UndoPoint| point.is_deletion && point.revision >= revision;
+        match self.since(revision + 1).try_find(named).await? {
+            // Only the whole history shows whether it belongs to an earlier cascade.
+            Ok(point) if is_later(&point) => Ok(self.try_find(named).await?.ok().filter(is_later)),
+            _ => Ok(None),
+        }
+    }
+
+    fn since(&self, first_revision: i64) -> Self {
+        Self {
+            first_revision,
+            ..*self
+        }
     }
 
     async fn try_find(&self, named: &NamedObject) -> Result<Result<UndoPoint, EventNotFound>, CommandError> {
@@ -120,9 +166,7 @@ impl UndoPointFinder<'_> {
         named: &NamedObject,
         history: ObjectHistory,
     ) -> Result<Result<UndoPoint, EventNotFound>, CommandError> {
-        let current = RangePager::new(self.cluster, &single(&named.key), self.revision, false)
-            .next()
-            .await?;
+        let current = self.current(&named.key).await?;
         let is_container = self
             .request
             .layout
@@ -144,9 +188,7 @@ impl UndoPointFinder<'_> {
             .writes
             .iter()
             .skip_while(|write| !std::ptr::eq(*write, start));
-        let gaps = later
-            .flat_map(|write| &write.notices)
-            .map(|notice| format!("Later changes may be missing: {notice}."));
+        let gaps = later.flat_map(gap_notes).collect();
         let recent = changes::recent(&history, start);
         let (key, start) = match is_deletion {
             true => self.cause(&named.key, start).await?,
@@ -161,7 +203,8 @@ impl UndoPointFinder<'_> {
             revision: start.revision - 1,
             timeline: start.timeline,
             is_deletion,
-            notes: [note].into_iter().chain(gaps).collect(),
+            note,
+            gaps,
             recent,
         }))
     }
@@ -182,13 +225,20 @@ impl UndoPointFinder<'_> {
             );
             for owner in &start.owners {
                 parents.extend(
-                    self.owner_keys(owner, object.namespace)
-                        .await?
-                        .into_iter()
-                        .map(|key| (key, Some(&owner.uid))),
+                    Self {
+                        revision: start.revision.min(self.revision),
+                        ..*self
+                    }
+                    .owner_keys(owner, object.namespace)
+                    .await?
+                    .into_iter()
+                    .map(|key| (key, Some(&owner.uid))),
                 );
             }
             for (key, uid) in parents {
+                if seen.contains(&key) || self.is_intact_since(&key, start.revision).await? {
+                    continue;
+                }
                 let mut history = self.history(&key).await?;
                 history
                     .writes
@@ -205,6 +255,22 @@ impl UndoPointFinder<'_> {
             }
         }
         Ok(earliest)
+    }
+
+    /// Whether the current version shows that the object was not being deleted at `revision`, which saves a pass over
+    /// the history. The revisions of an archive may be those of another timeline.
+    async fn is_intact_since(&self, key: &Bytes, revision: i64) -> Result<bool, CommandError> {
+        Ok(matches!(self.source, HistorySource::Live(_))
+            && self.current(key).await?.is_some_and(|pair| {
+                pair.mod_revision <= revision
+                    && Metadata::parse(&pair.value).is_ok_and(|metadata| !metadata.is_terminating)
+            }))
+    }
+
+    async fn current(&self, key: &Bytes) -> Result<Option<KeyValue>, CommandError> {
+        RangePager::new(self.cluster, &single(key), self.revision, false)
+            .next_or_newer()
+            .await
     }
 
     /// Returns candidate keys for an owner. References contain the kind, but custom resource keys use the plural name.
@@ -306,9 +372,12 @@ impl UndoPointFinder<'_> {
             visit(item);
             Ok(ControlFlow::Continue(()))
         };
+        query.first_revision = self.first_revision;
         if let HistorySource::Archived(_) = self.source {
             self.source.changes(&query, &mut visit).await?;
-            query.first_revision = self.source.archive_end().unwrap_or(self.revision) + 1;
+            query.first_revision = self
+                .first_revision
+                .max(self.source.archive_end().unwrap_or(self.revision) + 1);
         }
         query.last_revision = self.revision;
         HistorySource::Live(self.cluster)
@@ -316,7 +385,7 @@ impl UndoPointFinder<'_> {
             .await
     }
 
-    fn not_found(&self, named: &NamedObject, current: Option<&KeyValue>) -> CommandError {
+    async fn not_found(&self, named: &NamedObject, current: Option<&KeyValue>) -> CommandError {
         let (place, other_source) = match self.source {
             HistorySource::Live(_) => (
                 "the history that the cluster still has",
@@ -332,7 +401,11 @@ impl UndoPointFinder<'_> {
                 "deletion or change"
             },
         );
-        CommandError::failed(match current.map(|pair| Metadata::parse(&pair.value)) {
+        let cause = match current.map(|pair| Metadata::parse(&pair.value)) {
+            _ if matches!(self.request.subject, UndoSelection::Keys(_)) => format!(
+                "the last change of {object} is not in {place}: check the spelling; {other_source}give a point with \
+                 --to-revision or --to-time"
+            ),
             _ if self.request.is_release() => format!(
                 "{object} is installed, or its uninstall is not in {place}: check the name and the namespace; \
                  {other_source}give a point with --to-revision or --to-time. To undo an upgrade, use \
@@ -348,8 +421,19 @@ impl UndoPointFinder<'_> {
                  --kubernetes-prefix; {other_source}give a point with --to-revision or --to-time. A resource in the \
                  API server's --etcd-servers-overrides is in another store"
             ),
-        })
+        };
+        CommandError::failed(format!(
+            "{cause}. The {}",
+            self.source.reach(&self.request.range()).await
+        ))
     }
+}
+
+fn gap_notes(write: &ObjectWrite) -> impl Iterator<Item = String> {
+    write
+        .notices
+        .iter()
+        .map(|notice| format!("Later changes may be missing: {notice}."))
 }
 
 fn summarize(revision: &RevisionChanges, change: &KeyChange, timeline: Option<u32>) -> Option<ObjectWrite> {

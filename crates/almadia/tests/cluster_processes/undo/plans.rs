@@ -18,10 +18,6 @@ async fn start() -> UndoFixture {
     site
 }
 
-async fn compact(site: &UndoFixture) {
-    site.run_all(&[&format!("compact {}", site.put("/other", "").await)]);
-}
-
 #[tokio::test]
 async fn plan_shows_diff_manager_and_recent_changes_but_no_secret() {
     let site = start().await;
@@ -58,7 +54,7 @@ async fn shown_plan_for_object_survives_compaction() {
         site.put(SECRET, &bad).await;
         site.run_all(&[undo]);
         site.put(SECRET, &later).await;
-        compact(&site).await;
+        site.compact().await;
         site.json(&format!("{undo} --yes"), code);
         assert!(succeeded(&site.run(&format!("get {SECRET}"))).contains(expected));
     }
@@ -74,7 +70,7 @@ async fn printed_command_survives_compaction_and_removes_saved_values() {
         &format!("undo --prefix / --to-revision {revision} --settle 1ms"),
         0,
     );
-    compact(&site).await;
+    site.compact().await;
     let command = plan.last().unwrap()["apply_command"].as_str().unwrap();
     assert_eq!(
         summary(&site.json(&command["almadia ".len()..], 0), &["restored"]),
@@ -115,13 +111,32 @@ async fn resumed_undo_says_that_compaction_limits_its_reversal() {
     let revision = site.put("/app/b", "1").await;
     site.run_all(&["del /app/ --prefix"]);
     let plan = site.json(&format!("undo --prefix /app/ --to-revision {revision}"), 0);
-    compact(&site).await;
+    site.compact().await;
     // The write of a run that was killed.
     site.put("/app/a", "1").await;
     let command = plan.last().unwrap()["apply_command"].as_str().unwrap();
     let text = succeeded(&site.run(&command["almadia ".len()..]));
-    assert!(
-        text.contains("leaves out the writes of any earlier run"),
-        "{text}"
+    assert!(text.contains("may leave out writes of an earlier run"), "{text}");
+}
+
+#[tokio::test]
+async fn reverse_command_covers_every_run_despite_compaction() {
+    let site = UndoFixture::start(&["--max-txn-ops=3"]).await;
+    for key in ["a", "b", "c", "d"] {
+        site.put(&format!("/app/{key}"), "1").await;
+    }
+    let _follower = site.follow("/none").await;
+    site.run_all(&["del /app/ --prefix", "quota set /app/ --keys 2"]);
+    let undo = "undo --prefix /app/ --to-revision 5 --from archive --yes";
+    site.json(undo, 1);
+    site.until_archived("/app/b", "put").await;
+    site.run_all(&["quota delete /app/", "compact 7"]);
+    let lines = site.json(undo, 0);
+    site.until_archived("/app/d", "put").await;
+    let command = lines.last().unwrap()["undo_command"].as_str().unwrap();
+    site.json(
+        &format!("{} --from archive --yes", &command["almadia ".len()..]),
+        0,
     );
+    assert_eq!(site.contents().await, "");
 }

@@ -125,10 +125,44 @@ async fn file_without_checksum_causes_a_warning() {
     let site = saved().await;
     let bytes = std::fs::read(site.0.directory().join("etcd.db")).unwrap();
     std::fs::write(site.0.directory().join("db"), &bytes[..bytes.len() - 32]).unwrap();
-    let warns = ["etcd.db", "db"].map(|file| {
-        let output = site.run(&format!("du --from {file}"));
-        succeeded(&output);
-        String::from_utf8_lossy(&output.stderr).contains("has no SHA-256")
-    });
-    assert_eq!(warns, [false, true]);
+    for command in ["du --from", "backup verify"] {
+        let warns = ["etcd.db", "db"].map(|file| {
+            let output = site.run(&format!("{command} {file}"));
+            succeeded(&output);
+            String::from_utf8_lossy(&output.stderr).contains("has no SHA-256")
+        });
+        assert_eq!(warns, [false, true], "{command}");
+    }
+}
+
+#[tokio::test]
+async fn plan_applies_only_the_snapshot_that_it_showed() {
+    let (site, other) = (saved().await, UndoFixture::start(&[]).await);
+    other.run_all(&["put /app/a foreign"; 7]);
+    other.run_all(&["snapshot save etcd.db --format etcd"]);
+    site.run_all(&["del /app/ --prefix"]);
+    let [own, foreign] =
+        [&site, &other].map(|site| std::fs::read(site.0.directory().join("etcd.db")).unwrap());
+    // With and without a SHA-256.
+    for cut in [0, 32] {
+        let store = |bytes: &[u8]| {
+            std::fs::write(site.0.directory().join("db"), &bytes[..bytes.len() - cut]).unwrap()
+        };
+        store(&own);
+        let plan = site.json("undo /app/a --from db", 0);
+        let printed = &plan.last().unwrap()["apply_command"].as_str().unwrap()["almadia ".len()..];
+        store(&foreign);
+        for line in ["undo /app/a --from db --yes", printed] {
+            assert_fails(&site, line, "was replaced");
+        }
+        assert_eq!(site.contents().await, "");
+        store(&own);
+        site.run_all(&[printed, "del /app/a"]);
+    }
+    site.run_all(&[
+        "undo /app/a --from series",
+        "backup create series",
+        "undo /app/a --from series --yes",
+    ]);
+    assert_eq!(site.contents().await, "a=2");
 }
