@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Judges `almadia kube undo` by a twin: a namespace with the same workloads in which no mistake was made.
 
-Usage: undo-twin.py [--rounds COUNT] [--seed FIRST] [--archive] [--server PROGRAM] [MISTAKE...]
+Usage: undo-twin.py [--rounds COUNT] [--seed FIRST] [--archive | --compact] [--server PROGRAM] [MISTAKE...]
 
 Each round makes a seeded mistake, lets the controllers and an autoscaler act, undoes the mistake, and gives both twins
 more work. They must then behave alike, if necessary after a remedy that the command has named.
-Without --archive, the store is never compacted. Needs micromamba and openssl.
+Without --archive or --compact, the store is never compacted. Needs micromamba and openssl.
 """
 
 import argparse
@@ -68,26 +68,26 @@ CONTROLLER_FLAGS += ["--controllers=*,-node-lifecycle-controller"]
 
 
 class History:
-    """The source of an undo: the store itself, or an archive after the store was compacted."""
+    """The source of an undo: the store itself, or an archive."""
 
-    def __init__(self, cluster: Cluster, archive: str | None) -> None:
-        self.cluster, self.flags = cluster, ["--from", archive] if archive else []
+    def __init__(self, cluster: Cluster, archive: str | None, compacts: bool) -> None:
+        self.cluster, self.flags, self.compacts = cluster, ["--from", archive] if archive else [], compacts
+        # Orders the compactions. They still happen during the undos of other rounds.
         self._lock = threading.Lock()
 
     def undo(self, *words: str) -> subprocess.CompletedProcess[str]:
-        """With an archive, first compacts everything that has happened so far, in three steps."""
-        # Unlike Kubernetes, this compacts the newest revision, which another round's undo may be reading.
-        with self._lock if self.flags else contextlib.nullcontext():
-            if self.flags:
+        for _ in range(3 if self.compacts else 0):
+            with self._lock:
                 self._compact()
-            return almadia(self.cluster, "kube", "undo", *words, *self.flags, "--yes", check=False)
+        return almadia(self.cluster, "kube", "undo", *words, *self.flags, "--yes", check=False)
 
     def _compact(self) -> None:
-        revisions = [self.cluster[0].call("kv/put", key="bWFyaw==")["header"]["revision"] for _ in range(3)]
-        query = "history", "mark", "--from-revision", revisions[-1], *self.flags
-        wait_for("the archive", lambda: "put mark" in almadia(self.cluster, *query, check=False).stdout)
-        for revision in revisions:
-            almadia(self.cluster, "compact", revision)
+        """Compacts everything that has happened so far, but does not overtake `backup follow`."""
+        revision = self.cluster[0].call("kv/put", key="bWFyaw==")["header"]["revision"]
+        if self.flags:
+            query = "history", "mark", "--from-revision", revision, *self.flags
+            wait_for("the archive", lambda: "put mark" in almadia(self.cluster, *query, check=False).stdout)
+        almadia(self.cluster, "compact", revision)
 
 
 class Round:
@@ -242,7 +242,9 @@ def main() -> None:
     parser.add_argument("mistakes", nargs="*", metavar="MISTAKE", help=f"instead of random ones: {' '.join(MISTAKES)}")
     parser.add_argument("--rounds", type=int, default=len(MISTAKES), metavar="COUNT", help="default: %(default)s")
     parser.add_argument("--seed", type=int, default=0, metavar="FIRST", help="the seed of the first round")
-    parser.add_argument("--archive", action="store_true", help="undo from an archive, after three compactions")
+    source = parser.add_mutually_exclusive_group()
+    source.add_argument("--compact", action="store_true", help="undo without an archive, after three compactions")
+    source.add_argument("--archive", action="store_true", help="undo from an archive, after three compactions")
     parser.add_argument("--server", default=ALMADIA, metavar="PROGRAM", help="the store, such as etcd")
     arguments = parser.parse_args()
     if unknown := set(arguments.mistakes) - set(MISTAKES):
@@ -265,7 +267,7 @@ def main() -> None:
         # Installs Helm before several rounds try to.
         kubernetes.helm("version")
         kubernetes.start_controllers(*CONTROLLER_FLAGS)
-        history = History(cluster, archive)
+        history = History(cluster, archive, arguments.archive or arguments.compact)
         rounds = [Round(kubernetes, history, *case) for case in enumerate(mistakes, arguments.seed)]
         pool = ThreadPoolExecutor(CONCURRENT_ROUNDS)
         try:
