@@ -222,11 +222,11 @@ async fn observe_reports_every_leader_and_value() {
         stage.put("other", 0).await;
         let mut observed = stage.observe().await;
         stage.hear_next(&mut observed).await;
+        // If etcd's watch starts late, it reports earlier values with the current revision in the header.
         for value in ["b", "c"] {
             stage.proclaim(Some(leader_key(2, 5)), value).await;
+            stage.hear_next(&mut observed).await;
         }
-        stage.hear_next(&mut observed).await;
-        stage.hear_next(&mut observed).await;
         let second = stage.stand(6, "x").await;
         stage.resign(Some(leader_key(2, 5))).await;
         let words = outcome(second).await;
@@ -243,8 +243,8 @@ async fn observe_reports_every_leader_and_value() {
         "put: revision 3",
         "observed: e/5=a, created 2, changed 2, lease 5, revision 3",
         "proclaim: revision 4",
-        "proclaim: revision 5",
         "observed: e/5=b, created 2, changed 4, lease 5, revision 4",
+        "proclaim: revision 5",
         "observed: e/5=c, created 2, changed 5, lease 5, revision 5",
         "resign: revision 7",
         "campaign: e e/6 6 6, revision 6",
