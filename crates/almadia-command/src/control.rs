@@ -1,5 +1,6 @@
-//! Defines the control commands, which have no counterpart in etcd: cluster version and quotas.
+//! Defines the control commands, which have no counterpart in etcd.
 
+use crate::RetentionChange;
 use bytes::Bytes;
 use prost::Message;
 use std::fmt;
@@ -17,8 +18,10 @@ impl ClusterVersion {
     pub const QUOTA_ALLOWANCE: Self = Self(4);
     /// Lowers the baseline of that allowance when the usage falls.
     pub const FALLING_BASELINE: Self = Self(5);
+    /// Adds the policy for the retained history.
+    pub const RETENTION: Self = Self(6);
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::FALLING_BASELINE;
+    pub const LATEST: Self = Self::RETENTION;
 }
 
 impl Default for ClusterVersion {
@@ -38,7 +41,7 @@ impl fmt::Display for ClusterVersion {
 #[non_exhaustive]
 pub struct Control {
     /// The kind of command. `None` only if it was written by a newer release.
-    #[prost(oneof = "ControlKind", tags = "1, 2, 3, 4, 5, 9")]
+    #[prost(oneof = "ControlKind", tags = "1, 2, 3, 4, 5, 9, 10")]
     pub kind: Option<ControlKind>,
 }
 
@@ -70,6 +73,9 @@ pub enum ControlKind {
     /// Sets several quotas at once. It has no effect if a quota has ever been set.
     #[prost(message, tag = "9")]
     InitialQuotas(QuotaList),
+    /// Changes or erases the retained history. Requires [`ClusterVersion::RETENTION`].
+    #[prost(message, tag = "10")]
+    Retention(RetentionChange),
 }
 
 /// A log entry that records the timestamp and author of the membership change that follows it.

@@ -16,6 +16,7 @@ mod lease;
 pub mod membership;
 pub mod planted;
 mod proposal;
+mod retention;
 
 pub use auth::{
     Actor, AuthChange, AuthChangeKind, AuthDisable, AuthEnable, Permission, RoleGrantPermission, RoleName,
@@ -34,3 +35,4 @@ pub use import::{
 };
 pub use lease::{LeaseCheckpoint, LeaseGrant, LeaseRemaining, LeaseRevoke};
 pub use proposal::{Proposal, ProposalError, Ticket};
+pub use retention::{RetentionChange, RetentionPolicy};

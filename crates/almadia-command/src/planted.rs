@@ -239,6 +239,8 @@ bugs! {
         StartRefusesIndex = "start-refuses-index",
         /// No disk space is kept for tombstones, and a full volume is freed only after they are written.
         TombstonesDoNotFit = "tombstones-do-not-fit",
+        /// The retained history claims the revisions that a snapshot has skipped.
+        RetainedGapIgnored = "retained-gap-ignored",
     }
 }
 

@@ -16,11 +16,12 @@ const TEXT_BYTES_MAX: u64 = 8192;
 
 /// Names and name prefixes of the entries that hold member data. Other entries are left untouched, because a data
 /// directory may also contain certificates, backups or `lost+found`.
-pub(super) const DATA_NAMES: [&str; 8] = [
+pub(super) const DATA_NAMES: [&str; 9] = [
     WAL,
     NEXT_WAL,
     PREVIOUS_WAL,
     "seg",
+    "retained",
     "snap-in",
     "snap-out",
     "reserve",

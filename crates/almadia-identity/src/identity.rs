@@ -21,7 +21,7 @@ const RETIRED_FILE: &str = "RETIRED";
 
 /// Names of the log and store files in a data directory.
 const MANIFEST_PREFIX: &str = "MANIFEST-";
-const OWNED_DIRECTORIES: [&str; 2] = ["wal", "seg"];
+const OWNED_DIRECTORIES: [&str; 3] = ["wal", "seg", "retained"];
 
 /// etcd's data directories, which must be imported first. Ignoring them would look like the loss of all keys.
 pub(crate) const ETCD_DIRECTORIES: [&str; 2] = ["member/wal", "member/snap"];

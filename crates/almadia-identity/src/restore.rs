@@ -142,7 +142,7 @@ pub fn write_first_state(
 }
 
 fn refuse_used(disk: &dyn Disk) -> Result<(), MemberRestoreError> {
-    for directory in ["", "wal", "seg"].into_iter().chain(ETCD_DIRECTORIES) {
+    for directory in ["", "wal", "seg", "retained"].into_iter().chain(ETCD_DIRECTORIES) {
         let files = disk.list(directory)?;
         // This process holds the lock.
         if let Some(name) = files.into_iter().find(|name| name != "LOCK") {

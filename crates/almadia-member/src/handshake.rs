@@ -14,9 +14,9 @@ pub use almadia_identity::NAME_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// The newest supported peer protocol version. All versions use the same messages. Version 2 adds support for log
-/// entries and snapshots of [`ClusterVersion::HISTORY`], version 3 for [`ClusterVersion::QUOTA_ALLOWANCE`], and
-/// version 4 for [`ClusterVersion::FALLING_BASELINE`].
-pub const PROTOCOL_VERSION: u16 = 4;
+/// entries and snapshots of [`ClusterVersion::HISTORY`], version 3 for [`ClusterVersion::QUOTA_ALLOWANCE`],
+/// version 4 for [`ClusterVersion::FALLING_BASELINE`], and version 5 for [`ClusterVersion::RETENTION`].
+pub const PROTOCOL_VERSION: u16 = 5;
 
 /// The oldest supported peer protocol version.
 pub const PROTOCOL_VERSION_MIN: u16 = 1;
@@ -258,8 +258,10 @@ pub(crate) fn protocol_version_min(cluster_version: ClusterVersion, lane: u8) ->
         2
     } else if cluster_version < ClusterVersion::FALLING_BASELINE {
         3
-    } else {
+    } else if cluster_version < ClusterVersion::RETENTION {
         4
+    } else {
+        5
     }
 }
 

@@ -14,6 +14,7 @@ use crate::membership::request::{ChangeRequest, ChangeResponse};
 use crate::overview::{Report, ReportOptions};
 use almadia_command::{LeaseId, MemberId};
 use almadia_consensus::Consensus;
+use almadia_store::disk::{HistoryChunk, HistoryChunkRequest};
 use bytes::Bytes;
 use prost::Message;
 use std::time::Duration;
@@ -27,7 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 pub struct LeaderRequest {
     #[prost(
         oneof = "LeaderRequestKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40, 41, 42, 50"
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 40, 41, 42, 50"
     )]
     pub kind: Option<LeaderRequestKind>,
 }
@@ -65,6 +66,9 @@ pub enum LeaderRequestKind {
     /// Get the recipient's [`almadia_command::COMMANDS_VERSION`]. Releases with version 1 send an empty response.
     #[prost(bool, tag = "32")]
     CommandsVersion(bool),
+    /// Read a part of the retained history. Any member can respond.
+    #[prost(message, tag = "33")]
+    ReadHistory(HistoryChunkRequest),
     /// Get the version of the leader's users and roles. Older releases send an empty response.
     #[prost(bool, tag = "40")]
     AuthVersion(bool),
@@ -134,7 +138,7 @@ pub struct LeaseTtl {
 pub struct LeaderResponse {
     #[prost(
         oneof = "LeaderResponseKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 40, 41, 42, 50"
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 40, 41, 42, 50"
     )]
     pub kind: Option<LeaderResponseKind>,
 }
@@ -172,6 +176,9 @@ pub enum LeaderResponseKind {
     /// See [`LeaderRequestKind::CommandsVersion`].
     #[prost(uint32, tag = "32")]
     CommandsVersion(u32),
+    /// See [`LeaderRequestKind::ReadHistory`].
+    #[prost(message, tag = "33")]
+    History(HistoryChunk),
     /// See [`LeaderRequestKind::AuthVersion`].
     #[prost(message, tag = "40")]
     AuthVersion(AuthVersion),
@@ -284,6 +291,7 @@ impl LeaderService {
             // The member handles these requests before they reach this service.
             LeaderRequestKind::StatusQuery(_)
             | LeaderRequestKind::ReadRecords(_)
+            | LeaderRequestKind::ReadHistory(_)
             | LeaderRequestKind::CommandsVersion(_) => return None,
             LeaderRequestKind::Membership(request) => {
                 LeaderResponseKind::Membership(self.change_service.answer(&request).await?)

@@ -33,6 +33,7 @@ pub mod overview;
 mod proposer;
 mod reads;
 mod released;
+mod retained_history;
 mod start;
 mod stats;
 mod storage;

@@ -151,6 +151,7 @@ fn describe_control(control: &ControlKind) -> String {
         ControlKind::AnnounceMembership(_) => "announce a membership change".to_owned(),
         ControlKind::AdvanceTime(()) => "advance the cluster time".to_owned(),
         ControlKind::InitialQuotas(list) => format!("set {} initial quotas", list.quotas.len()),
+        ControlKind::Retention(change) => change.to_string(),
         _ => "unknown control command".to_owned(),
     }
 }

@@ -75,6 +75,10 @@ metrics! {
             => "almadia_segments", "Number of segment files in the latest checkpoint.";
         pub segment_live_bytes: Gauge
             => "almadia_segment_live_bytes", "Estimated size in bytes of the live data in segment files; the rest of almadia_data_files_bytes is reclaimable.";
+        pub retained_bytes: Gauge
+            => "almadia_retained_history_bytes", "Size in bytes of the history that is retained beyond compaction.";
+        pub retained_bytes_max: Gauge
+            => "almadia_retained_history_limit_bytes", "Size in bytes above which the oldest retained history is removed early; 0 while nothing is retained.";
         pub free_bytes: Gauge
             => "almadia_disk_free_bytes", "Free space in bytes on the data volume.";
         pub total_bytes: Gauge
@@ -101,6 +105,8 @@ impl SizeMetrics {
     /// Updates the file size metrics. Runs on the storage thread, so that updates cannot be reordered.
     pub(crate) fn measure_files(&self, keeper: &DiskStore, view: &View) {
         self.disk_bytes.set(keeper.disk_bytes() + keeper.manifest_bytes());
+        self.retained_bytes.set(view.retained_usage().bytes);
+        self.retained_bytes_max.set(view.retained_usage().bytes_max);
         self.segments.set(keeper.segment_count() as u64);
         self.segment_live_bytes.set(keeper.disk_live_bytes());
         self.reclaimable_bytes.set(keeper.reclaimable_bytes(view));
@@ -268,10 +274,12 @@ impl Maintenance {
     async fn prepare_files(&self, files: &DiskState) -> Result<(), ConsensusStopped> {
         let (wal, sizes) = (self.wal.clone(), self.sizes.clone());
         let headroom_bytes = files.headroom_bytes.load(Ordering::Relaxed);
+        let now_ms = self.consensus.clock().now_ms().unwrap_or(0);
         let work = move |keeper: &mut DiskStore, view: &View| {
+            keeper.set_headroom_bytes(headroom_bytes);
+            keeper.trim_retained_history(view, now_ms);
             let spares = wal.prepare_spares();
             sizes.measure_files(keeper, view);
-            keeper.set_headroom_bytes(headroom_bytes);
             (
                 spares.err(),
                 keeper.rewrite_bytes_max() + 2 * keeper.manifest_bytes(),
@@ -318,6 +326,8 @@ impl Maintenance {
                     self.sizes.total_bytes.set(volumes.data.total_bytes);
                     self.sizes.wal_free_bytes.set(volumes.wal.free_bytes);
                     self.sizes.wal_total_bytes.set(volumes.wal.total_bytes);
+                    // The retained history is removed before its space is needed.
+                    let volumes = volumes.with_reclaimed(self.consensus.view().retained_usage().bytes);
                     self.check_space(volumes, files, &mut reserve)
                 }
                 Err(error) => {

@@ -279,13 +279,14 @@ impl Member {
         Ok(member)
     }
 
-    /// Spawns the health monitor, event log and membership maintenance tasks.
+    /// Spawns the health monitor, event log, membership maintenance and retained history tasks.
     fn spawn_tasks(&self, installed: watch::Receiver<u64>, changes: ChangeService) {
         let runtime = &self.inner.consensus_runtime;
         runtime.spawn(auth_state::track(self.clone()));
         runtime.spawn(health::monitor(self.clone()));
         runtime.spawn(event_log::observe(self.clone(), installed));
         runtime.spawn(membership_maintenance::run(self.clone(), changes));
+        runtime.spawn(crate::retained_history::run(self.clone()));
     }
 }
 

@@ -210,6 +210,7 @@ fn seal(state: &View, compacted_before: Revision) -> CompactionHashState {
             cluster: state.cluster.clone(),
             journal: state.journal.clone(),
             quotas: state.quotas.clone(),
+            retention: state.retention.clone(),
         },
     }
 }

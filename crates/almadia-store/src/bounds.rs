@@ -39,7 +39,7 @@ impl<'a> KeyBounds<'a> {
 }
 
 /// Returns the `range_end` that selects the keys that start with `prefix`.
-pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     match prefix.iter().rposition(|byte| *byte < u8::MAX) {
         Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
         None => vec![0],

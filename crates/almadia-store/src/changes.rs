@@ -19,7 +19,7 @@ const PAGE_BYTES_MAX: u64 = 1 << 20;
 const CHANGE_BYTES: u64 = 128;
 
 /// A page ends at the next revision boundary after scanning this many bytes, or immediately after twice as many.
-const SCANNED_BYTES_MAX: u64 = 8 << 20;
+pub(crate) const SCANNED_BYTES_MAX: u64 = 8 << 20;
 
 /// Maximum range size for index lookups, which visit every key for each page. Larger ranges scan the history.
 const INDEXED_KEYS_MAX: u64 = 8192;
@@ -47,6 +47,8 @@ pub struct ChangeQuery {
     pub previous: bool,
     /// Page size limit, which the last change may exceed. A page that is half full ends at the next revision boundary.
     pub bytes_max: u64,
+    /// Whether evicted records stay in the cache.
+    pub(crate) fills_cache: bool,
 }
 
 impl ChangeQuery {
@@ -59,10 +61,11 @@ impl ChangeQuery {
             last: Revision(i64::MAX),
             previous: false,
             bytes_max: PAGE_BYTES_MAX,
+            fills_cache: true,
         }
     }
 
-    fn bounds(&self) -> KeyBounds<'_> {
+    pub(crate) fn bounds(&self) -> KeyBounds<'_> {
         match (&self.key[..], &self.range_end[..]) {
             ([], []) => KeyBounds {
                 start: &[],
@@ -113,8 +116,7 @@ impl View {
         let mut page = PageBuilder {
             view: self,
             query,
-            changes: Vec::new(),
-            bytes: 0,
+            content: PageContent::new(query),
         };
         if first > last {
             return page.finish(query.from);
@@ -157,8 +159,39 @@ struct PageBuilder<'a> {
     view: &'a View,
     query: &'a ChangeQuery,
     /// The collected changes, which may contain stubs and lack provenance until the page is finished.
-    changes: Vec<Change>,
+    content: PageContent,
+}
+
+/// The changes of a page, up to its size limit.
+pub(crate) struct PageContent {
+    pub(crate) changes: Vec<Change>,
     bytes: u64,
+    bytes_max: u64,
+}
+
+impl PageContent {
+    pub(crate) fn new(query: &ChangeQuery) -> Self {
+        Self {
+            changes: Vec::new(),
+            bytes: 0,
+            bytes_max: query.bytes_max,
+        }
+    }
+
+    /// Returns the start of the next page if the change at `position` does not fit into this one.
+    pub(crate) fn end_before(&self, position: Position) -> Option<Position> {
+        if self.changes.last()?.record.mod_revision() < position.0 {
+            (self.bytes >= self.bytes_max / 2).then_some((position.0, 0))
+        } else {
+            (self.bytes >= self.bytes_max).then_some(position)
+        }
+    }
+
+    pub(crate) fn push(&mut self, change: Change) {
+        let previous_bytes = change.previous.as_ref().map_or(0, Record::encoded_len);
+        self.bytes += CHANGE_BYTES + change.record.encoded_len() + previous_bytes;
+        self.changes.push(change);
+    }
 }
 
 impl PageBuilder<'_> {
@@ -176,7 +209,7 @@ impl PageBuilder<'_> {
             }
             scanned += record.memory_bytes();
             if bounds.contains(record.key()) && is_wanted(record.key()) {
-                if let Some(next) = self.end_before(position) {
+                if let Some(next) = self.content.end_before(position) {
                     return Ok(next);
                 }
                 self.push(record.into_owned());
@@ -214,21 +247,12 @@ impl PageBuilder<'_> {
         };
         versions.sort_unstable_by_key(|(_, version)| version.position());
         for (entry, version) in versions {
-            if let Some(next) = self.end_before(version.position()) {
+            if let Some(next) = self.content.end_before(version.position()) {
                 return next;
             }
             self.push(entry.record(version).into_owned());
         }
         end_of(last)
-    }
-
-    /// Returns the start of the next page if the change at `position` does not fit into this one.
-    fn end_before(&self, position: Position) -> Option<Position> {
-        if self.changes.last()?.record.mod_revision() < position.0 {
-            (self.bytes >= self.query.bytes_max / 2).then_some((position.0, 0))
-        } else {
-            (self.bytes >= self.query.bytes_max).then_some(position)
-        }
     }
 
     fn push(&mut self, record: Record) {
@@ -238,28 +262,25 @@ impl PageBuilder<'_> {
             let version = entry.before(record.position()).next()?;
             (!version.is_tombstone()).then(|| entry.record(version).into_owned())
         });
-        self.bytes += CHANGE_BYTES + record.encoded_len() + previous.as_ref().map_or(0, Record::encoded_len);
-        self.changes.push(Change {
+        self.content.push(Change {
             record,
             previous,
             provenance: Provenance::default(),
         });
     }
 
-    fn finish(mut self, next: Position) -> Result<ChangePage, Refusal> {
-        let records = (self.changes.iter_mut())
+    fn finish(self, next: Position) -> Result<ChangePage, Refusal> {
+        let mut changes = self.content.changes;
+        let records = (changes.iter_mut())
             .flat_map(|change| std::iter::once(&mut change.record).chain(&mut change.previous));
-        self.view.load_all(records)?;
+        self.view.load_stubs(records, self.query.fills_cache)?;
         let is_same_revision = |a: &Change, b: &Change| a.record.mod_revision() == b.record.mod_revision();
-        for revision in self.changes.chunk_by_mut(is_same_revision) {
+        for revision in changes.chunk_by_mut(is_same_revision) {
             let provenance = self.view.provenance_of(&revision[0].record)?;
             for change in revision {
                 change.provenance = provenance.clone();
             }
         }
-        Ok(ChangePage {
-            changes: self.changes,
-            next,
-        })
+        Ok(ChangePage { changes, next })
     }
 }

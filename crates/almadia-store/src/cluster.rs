@@ -8,6 +8,7 @@ use crate::journal::EventContent;
 use crate::outcome::{CommandResponse, Refusal};
 use crate::provenance;
 use crate::quota;
+use crate::retention;
 use crate::table::{MetadataTable, TableError};
 use crate::view::View;
 use almadia_command::planted::Mutant;
@@ -141,11 +142,16 @@ pub(crate) fn apply(
     provenance: &[u8],
 ) -> Result<CommandResponse, Refusal> {
     state.permits(actor, RequiredPermission::Root)?;
-    let is_quota = matches!(
+    let is_setting = matches!(
         control.kind,
-        Some(ControlKind::SetQuota(_) | ControlKind::DeleteQuota(_) | ControlKind::InitialQuotas(_))
+        Some(
+            ControlKind::SetQuota(_)
+                | ControlKind::DeleteQuota(_)
+                | ControlKind::InitialQuotas(_)
+                | ControlKind::Retention(_)
+        )
     );
-    if is_quota && state.alarms.is_raised(AlarmKind::Corrupt) {
+    if is_setting && state.alarms.is_raised(AlarmKind::Corrupt) {
         return Err(Refusal::Corrupt);
     }
     match &control.kind {
@@ -165,7 +171,7 @@ pub(crate) fn apply(
         _ => {
             let version = state.cluster_version();
             execute(state, control, provenance)?;
-            if is_quota || state.cluster_version() != version {
+            if is_setting || state.cluster_version() != version {
                 state.record_event(EventContent::Control(control.clone()), provenance, false);
             }
         }
@@ -183,6 +189,9 @@ pub(crate) fn execute(state: &mut View, control: &Control, provenance: &[u8]) ->
         _ if !state.cluster.has_history() => Err(Refusal::EmptyOperation),
         Some(ControlKind::SetQuota(quota)) => quota::set(state, quota),
         Some(ControlKind::DeleteQuota(prefix)) => quota::delete(state, prefix),
+        Some(ControlKind::Retention(change)) => {
+            retention::apply(state, change, provenance::time_ms(provenance))
+        }
         Some(ControlKind::AdvanceTime(())) => Ok(()),
         Some(ControlKind::AnnounceMembership(_)) => {
             state.cluster.announcement = Some(PendingMembershipProvenance {
@@ -200,8 +209,13 @@ fn raise(state: &mut View, version: ClusterVersion, time_ms: u64) {
         return;
     }
     let table = &mut state.cluster;
+    // The users of an existing cluster may rely on compaction to remove deleted values.
+    let is_new = !table.has_history() && state.revision == Revision(1);
     if !table.has_history() {
         (table.start_revision, table.start_ms) = (state.revision.0, table.advance(time_ms));
     }
     table.version = version.0;
+    if is_new && version >= ClusterVersion::RETENTION {
+        retention::initialize(state);
+    }
 }

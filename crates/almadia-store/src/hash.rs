@@ -102,6 +102,7 @@ pub(crate) struct CapturedTables {
     pub(crate) cluster: crate::cluster::ClusterTable,
     pub(crate) journal: crate::journal::Journal,
     pub(crate) quotas: crate::quota::QuotaTable,
+    pub(crate) retention: Arc<crate::retention::RetentionTable>,
 }
 
 impl CompactionHashState {
@@ -130,6 +131,7 @@ impl CompactionHashState {
             tables.cluster.encode(),
             tables.journal.encode(),
             tables.quotas.encode(),
+            tables.retention.encode(),
         ];
         let parts = parts.iter().chain(newer.iter().filter(|part| !part.is_empty()));
         let history = (self.pending.iter()).fold(self.history, |sum, pending| sum.plus(pending.hash()));

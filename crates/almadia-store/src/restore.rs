@@ -113,6 +113,7 @@ impl Restorer {
             downgrade: table::load(sections)?,
             import: table::load(sections)?,
             quotas: table::load(sections)?,
+            retention: Arc::new(table::load(sections)?),
             cluster: table::load(sections)?,
             journal: table::load(sections)?,
             hash: load_unless(Bug::RestoreForgetsHash, sections)?,

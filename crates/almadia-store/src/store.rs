@@ -108,6 +108,7 @@ impl Store {
     pub fn replace(&mut self, other: Self) -> Arc<View> {
         self.state = View {
             itemized_keys_max: self.state.itemized_keys_max,
+            retained: self.state.retained.take(),
             ..other.state
         };
         self.compaction = CompactionState::default();
@@ -214,8 +215,10 @@ impl Store {
         } else {
             ResponseMode::No
         };
+        let mut uncompacted = None;
         if matches!(command.kind, Some(Kind::Compact(_))) {
             self.publisher.before_compaction(&self.state);
+            uncompacted = self.state.retains_history().then(|| Box::new(self.state.clone()));
         }
         let applied = self.state.applied;
         self.note_applied(index, term);
@@ -226,6 +229,9 @@ impl Store {
             Some(control) => cluster::apply(state, command.actor.as_ref(), control, provenance),
             None => apply::apply_command(state, term, command, provenance, heard),
         };
+        if let Some(view) = uncompacted {
+            view.pin_before_compaction(self.state.compacted);
+        }
         let revision = self.state.revision;
         assert!(
             revision == before || revision.0 == before.0 + 1 || matches!(command.kind, Some(Kind::Import(_))),

@@ -68,7 +68,7 @@ impl View {
 
     /// Returns the first timestamped revision at or after `from`, and its time. Imports and restores may skip
     /// revisions.
-    fn first_dated(&self, from: Revision) -> Result<Option<(Revision, u64)>, Refusal> {
+    pub(crate) fn first_dated(&self, from: Revision) -> Result<Option<(Revision, u64)>, Refusal> {
         for record in self.changes_from((from, 0)) {
             let record = record?;
             let time_ms = provenance::time_ms(record.provenance_bytes());

@@ -5,7 +5,7 @@ use crate::auth::AuthTable;
 use crate::bounds::KeyBounds;
 use crate::cluster::ClusterTable;
 use crate::compaction::{self, SweptRevisions};
-use crate::disk::DiskFootprint;
+use crate::disk::{DiskFootprint, RetainedHistory};
 use crate::downgrade::Downgrade;
 use crate::hash::{CompactionHashState, HistoryHash};
 use crate::import::ImportTable;
@@ -17,6 +17,7 @@ use crate::paging::{EvictedRecords, PinnedRecords};
 use crate::quota::QuotaTable;
 use crate::read;
 use crate::record::{Position, Record, end_of};
+use crate::retention::RetentionTable;
 use crate::sequence::RecordSequence;
 use crate::table;
 use crate::txn;
@@ -65,6 +66,9 @@ pub struct View {
     pub(crate) downgrade: Downgrade,
     pub(crate) import: ImportTable,
     pub(crate) quotas: QuotaTable,
+    pub(crate) retention: Arc<RetentionTable>,
+    /// This member's retained history, which outlasts snapshots; `None` outside a member.
+    pub(crate) retained: Option<Arc<RetainedHistory>>,
     pub(crate) cluster: ClusterTable,
     pub(crate) journal: Journal,
     /// The hash of all changes except the pending range tombstones.
@@ -118,6 +122,8 @@ impl View {
             downgrade: Downgrade::default(),
             import: ImportTable::default(),
             quotas: QuotaTable::default(),
+            retention: Arc::default(),
+            retained: None,
             cluster: ClusterTable::default(),
             journal: Journal::default(),
             hash: HistoryHash::default(),
@@ -214,6 +220,7 @@ impl View {
         table::save(&self.downgrade, &mut sections);
         table::save(&self.import, &mut sections);
         table::save(&self.quotas, &mut sections);
+        table::save(&*self.retention, &mut sections);
         table::save(&self.cluster, &mut sections);
         table::save(&self.complete_hash(), &mut sections);
         sections

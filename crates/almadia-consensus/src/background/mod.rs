@@ -39,6 +39,8 @@ pub enum BackgroundJob {
     GarbageCollection,
     /// Verifying the checksums of a segment.
     Scrub,
+    /// Writing the retained history, or copying it between members.
+    RetainedHistory,
 }
 
 impl BackgroundJob {
@@ -50,6 +52,7 @@ impl BackgroundJob {
             Self::Sweep => "sweep",
             Self::GarbageCollection => "garbage_collection",
             Self::Scrub => "scrub",
+            Self::RetainedHistory => "retained_history",
         }
     }
 }

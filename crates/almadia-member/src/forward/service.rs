@@ -264,6 +264,9 @@ impl ForwardSession {
                             kind: Some(LeaderRequestKind::ReadRecords(wanted)),
                         }) => send_records(&member, &wanted),
                         Ok(LeaderRequest {
+                            kind: Some(LeaderRequestKind::ReadHistory(request)),
+                        }) => crate::retained_history::send_chunk(&member, request).await,
+                        Ok(LeaderRequest {
                             kind: Some(LeaderRequestKind::CommandsVersion(_)),
                         }) => Some(LeaderResponse {
                             kind: Some(LeaderResponseKind::CommandsVersion(COMMANDS_VERSION)),

@@ -28,6 +28,15 @@ impl Volumes {
         })
     }
 
+    /// Returns the space after files of this size are removed from the data volume.
+    pub(super) fn with_reclaimed(mut self, bytes: u64) -> Self {
+        self.data.free_bytes = self.data.free_bytes.saturating_add(bytes);
+        if self.is_shared {
+            self.wal = self.data;
+        }
+        self
+    }
+
     pub(super) fn smallest_bytes(self) -> u64 {
         self.data.total_bytes.min(self.wal.total_bytes)
     }

@@ -79,7 +79,8 @@ pub(super) fn open(
             "repaired a single-bit error in the WAL; check the disk for hardware errors"
         );
     }
-    let (keeper, store) = DiskStore::open_paged(disk.clone(), driver.store_options(), paging.as_ref())?;
+    let (mut keeper, mut store) =
+        DiskStore::open_paged(disk.clone(), driver.store_options(), paging.as_ref())?;
     refuse_gap(&keeper, recovered.purged)?;
     let index_bytes = store.views().load().memory().index_bytes;
     if let Some(budget_bytes) = paging
@@ -112,6 +113,7 @@ pub(super) fn open(
             store: format!("entries up to {applied}"),
         });
     }
+    keeper.open_retained_history(&mut store)?;
     if let Some(recovery) = recovery {
         recovery.run(&**disk, &wal, &mut writer, &store.views().load())?;
     }

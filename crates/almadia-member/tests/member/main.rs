@@ -32,6 +32,7 @@ mod power_loss;
 mod random_fills;
 mod reconcile;
 mod restore;
+mod retained_history;
 mod retention;
 mod rollback;
 mod round_trips;

@@ -48,7 +48,11 @@ impl DiskStore {
     pub fn checkpoint(&mut self, view: &View) -> Result<CheckpointResult, StorageError> {
         let is_new = view.applied().0 > self.current.applied.0;
         let bytes_written = if is_new {
-            match self.checkpoint_replacing(view, None) {
+            let mut written = self.checkpoint_replacing(view, None);
+            if written.as_ref().is_err_and(StorageError::is_no_space) && self.discard_retained_history() {
+                written = self.checkpoint_replacing(view, None);
+            }
+            match written {
                 Err(error) if error.is_no_space() => self.checkpoint_on_full_volume(view, error)?,
                 written => written?,
             }
@@ -73,6 +77,7 @@ impl DiskStore {
             view.applied().0 >= self.current.applied.0,
             "a checkpoint never goes back"
         );
+        self.retain_compacted_history(view);
         let SegmentReplacement {
             old,
             mut new,

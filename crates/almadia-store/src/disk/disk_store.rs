@@ -12,6 +12,7 @@ use super::full_volume::FailedAttempt;
 use super::garbage::GarbageStats;
 use super::manifest::Manifest;
 use super::reserve;
+use super::retained::HistoryDirectory;
 use super::rewrite::SegmentRewrite;
 use crate::paging::Pager;
 
@@ -99,6 +100,8 @@ pub struct DiskStore {
     pub(super) damages: Vec<Damage>,
     /// Paging state shared with the store, or `None` if eviction is disabled.
     pub(super) pager: Option<Arc<Pager>>,
+    /// `None` until [`DiskStore::open_retained_history`].
+    pub(super) history: Option<HistoryDirectory>,
 }
 
 impl DiskStore {

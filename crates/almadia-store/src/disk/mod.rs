@@ -29,6 +29,7 @@ mod open;
 mod repair;
 mod replay;
 mod reserve;
+mod retained;
 mod rewrite;
 mod segment;
 mod segment_reader;
@@ -48,6 +49,8 @@ pub(crate) use lookup::{RecordCursor, SegmentSet};
 pub use manifest::MANIFEST_BYTES_MAX;
 pub use repair::ScrubResult;
 pub use replay::{ReplayTarget, ReplayedChange};
+pub(crate) use retained::RetainedHistory;
+pub use retained::{HistoryChunk, HistoryChunkRequest, RetainedUsage};
 pub use snapshot_sink::{SnapshotSink, SpaceShortage};
 pub use snapshot_source::{SnapshotFile, SnapshotSource};
 

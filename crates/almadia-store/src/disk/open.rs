@@ -126,6 +126,7 @@ impl DiskStore {
             headroom_bytes: 0,
             key_files,
             pager: None,
+            history: None,
             scrubbed,
             snapshots_made: 0,
             incoming: None,

@@ -37,35 +37,16 @@ impl SegmentReader {
     pub(super) fn open(disk: &dyn Disk, info: &SegmentInfo) -> Result<Self, StorageError> {
         let name = info.name();
         let file = open_whole(disk, &name, info.bytes)?;
-        let damaged = |why: &str| StorageError::from(Damage::new(&name, why));
-        if info.bytes < HEADER_BYTES + TAIL_BYTES as u64 {
-            return Err(damaged("file is too short to be a segment"));
+        let newer = |version| newer_or_damaged(file.as_ref(), &name, info, version);
+        let SegmentFrame {
+            footer,
+            footer_start,
+            start_checksum,
+            end_checksum,
+        } = read_footer(file.as_ref(), &name, info.bytes, newer)?;
+        if (footer.first, footer.last, footer.counts) != (info.first, info.last, info.counts) {
+            return Err(Damage::new(&name, "footer does not match the manifest").into());
         }
-        let mut tail_bytes = [0; TAIL_BYTES];
-        let tail_start = info.bytes - TAIL_BYTES as u64;
-        file.read_at(tail_start, &mut tail_bytes)?;
-        let tail = SegmentTail::decode(&tail_bytes).ok_or_else(|| damaged("invalid segment trailer"))?;
-        if tail.version > FORMAT_VERSION {
-            return Err(newer_or_damaged(file.as_ref(), &name, info, tail.version));
-        }
-        let mut start_bytes = [0; HEADER_BYTES as usize];
-        file.read_at(0, &mut start_bytes)?;
-        if !is_header(&start_bytes) {
-            return Err(damaged("invalid segment header"));
-        }
-        let footer_len = u64::from(tail.footer_len);
-        let footer_start = tail_start
-            .checked_sub(footer_len)
-            .filter(|start| *start > HEADER_BYTES)
-            .ok_or_else(|| damaged("invalid footer length"))?;
-        let mut end = vec![0; (info.bytes - footer_start) as usize];
-        file.read_at(footer_start, &mut end)?;
-        let footer = Footer::decode(&end[..footer_len as usize], footer_start)
-            .filter(|footer| {
-                (footer.first, footer.last, footer.counts) == (info.first, info.last, info.counts)
-            })
-            .ok_or_else(|| damaged("footer does not match the manifest"))?;
-        let end_checksum = crc32c::crc32c(&end);
         Ok(Self {
             file,
             info: *info,
@@ -73,7 +54,7 @@ impl SegmentReader {
             footer,
             footer_start,
             end_checksum,
-            checksum: crc32c::crc32c(&start_bytes),
+            checksum: start_checksum,
             records: 0,
             last: None,
             stored: Vec::new(),
@@ -147,6 +128,55 @@ impl SegmentReader {
     fn damaged(&self, why: impl Into<String>) -> StorageError {
         Damage::new(&self.info.name(), why).into()
     }
+}
+
+/// What surrounds the blocks of a segment.
+pub(super) struct SegmentFrame {
+    pub(super) footer: Footer,
+    pub(super) footer_start: u64,
+    /// CRC32C of the header, and of the footer with the tail.
+    start_checksum: u32,
+    end_checksum: u32,
+}
+
+/// Reads and checks header, footer and tail. `newer` returns the error for a later format version.
+pub(super) fn read_footer(
+    file: &dyn DiskFile,
+    name: &str,
+    bytes: u64,
+    newer: impl FnOnce(u32) -> StorageError,
+) -> Result<SegmentFrame, StorageError> {
+    let damaged = |why: &str| StorageError::from(Damage::new(name, why));
+    if bytes < HEADER_BYTES + TAIL_BYTES as u64 {
+        return Err(damaged("file is too short to be a segment"));
+    }
+    let mut tail_bytes = [0; TAIL_BYTES];
+    let tail_start = bytes - TAIL_BYTES as u64;
+    file.read_at(tail_start, &mut tail_bytes)?;
+    let tail = SegmentTail::decode(&tail_bytes).ok_or_else(|| damaged("invalid segment trailer"))?;
+    if tail.version > FORMAT_VERSION {
+        return Err(newer(tail.version));
+    }
+    let mut start_bytes = [0; HEADER_BYTES as usize];
+    file.read_at(0, &mut start_bytes)?;
+    if !is_header(&start_bytes) {
+        return Err(damaged("invalid segment header"));
+    }
+    let footer_len = u64::from(tail.footer_len);
+    let footer_start = tail_start
+        .checked_sub(footer_len)
+        .filter(|start| *start > HEADER_BYTES)
+        .ok_or_else(|| damaged("invalid footer length"))?;
+    let mut end = vec![0; (bytes - footer_start) as usize];
+    file.read_at(footer_start, &mut end)?;
+    let footer =
+        Footer::decode(&end[..footer_len as usize], footer_start).ok_or_else(|| damaged("invalid footer"))?;
+    Ok(SegmentFrame {
+        footer,
+        footer_start,
+        start_checksum: crc32c::crc32c(&start_bytes),
+        end_checksum: crc32c::crc32c(&end),
+    })
 }
 
 /// Opens a file that must be `bytes` long. A missing file is reported as corruption, not as a disk error.

@@ -120,11 +120,19 @@ impl SegmentWriter {
         remove_unfinished(disk, self.generation);
     }
 
-    fn complete(&mut self, clean_to: i64) -> Result<SegmentInfo, DiskError> {
-        let (last, _) = self.last.expect("a segment is begun only for a record");
-        if !self.raw.is_empty() {
-            self.close_block()?;
+    /// Makes the next record start a block.
+    pub(super) fn end_block(&mut self) -> Result<(), DiskError> {
+        if self.raw.is_empty() {
+            Ok(())
+        } else {
+            self.close_block()
         }
+    }
+
+    /// Completes and syncs the file under its temporary name.
+    pub(super) fn complete(&mut self, clean_to: i64) -> Result<SegmentInfo, DiskError> {
+        let (last, _) = self.last.expect("a segment is begun only for a record");
+        self.end_block()?;
         if !self.unwritten.is_empty() {
             self.write_out()?;
         }

@@ -278,6 +278,9 @@ impl DiskStore {
     pub fn resume(&mut self, header: &[u8]) -> Result<SnapshotSink, StorageError> {
         let mut sink = SnapshotSink::new(self.disk.clone(), header)?;
         sink.adopt_files()?;
+        if sink.shortage().is_some() {
+            self.discard_retained_history();
+        }
         let index = sink.applied().0.0;
         self.incoming = Some(index);
         self.disk

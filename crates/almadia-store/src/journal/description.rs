@@ -101,6 +101,7 @@ fn control(control: &ControlKind) -> String {
             )
         }
         ControlKind::DeleteQuota(prefix) => format!("delete the quota of prefix {}", quoted(prefix)),
+        ControlKind::Retention(change) => change.to_string(),
         _ => String::new(),
     }
 }

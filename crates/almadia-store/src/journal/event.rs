@@ -50,6 +50,8 @@ pub enum EventKind {
     Version = 6,
     /// An import began or ended.
     Import = 7,
+    /// The retention policy changed, or the retained history was erased.
+    Retention = 8,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -128,6 +130,7 @@ impl EventContent {
             Self::Control(control) => match control.kind.as_ref()? {
                 ControlKind::RaiseVersion(_) => EventKind::Version,
                 ControlKind::SetQuota(_) | ControlKind::DeleteQuota(_) => EventKind::Quota,
+                ControlKind::Retention(_) => EventKind::Retention,
                 _ => return None,
             },
             Self::Import(_) => EventKind::Import,

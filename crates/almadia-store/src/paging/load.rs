@@ -67,6 +67,15 @@ impl View {
         &self,
         records: impl IntoIterator<Item = &'a mut Record>,
     ) -> Result<(), Refusal> {
+        self.load_stubs(records, true)
+    }
+
+    /// Like [`View::load_all`], but may leave the cache as it is.
+    pub(crate) fn load_stubs<'a>(
+        &self,
+        records: impl IntoIterator<Item = &'a mut Record>,
+        fills_cache: bool,
+    ) -> Result<(), Refusal> {
         let Some(paged) = &self.paged else { return Ok(()) };
         let mut stubs = Vec::new();
         for stub in records.into_iter().filter(|record| record.is_stub()) {
@@ -84,7 +93,9 @@ impl View {
                     .find(stub.position())
                     .filter(|record| stub.is_stub_of(record))
                     .ok_or(Refusal::Corrupt)?;
-                paged.pager.cache(stub);
+                if fills_cache {
+                    paged.pager.cache(stub);
+                }
             }
             Ok(())
         };

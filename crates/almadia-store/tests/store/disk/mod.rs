@@ -13,4 +13,5 @@ mod history;
 mod model;
 mod paging;
 mod replay;
+mod retained;
 mod transfer;
