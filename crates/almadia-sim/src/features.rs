@@ -15,6 +15,8 @@ pub(crate) struct RunFeatures {
     pub(crate) has_priorities: bool,
     /// The last spare machine joins a static cluster as a read replica.
     pub(crate) has_replica: bool,
+    /// The members retain the history of the workload's keys.
+    pub(crate) has_retention: bool,
 }
 
 impl RunFeatures {
@@ -41,6 +43,7 @@ impl RunFeatures {
             has_stress: rng.per_mille(300),
             has_priorities: rng.per_mille(200),
             has_replica: rng.per_mille(200),
+            has_retention: rng.per_mille(200),
         }
     }
 }

@@ -12,6 +12,7 @@ mod locker;
 mod quota_admin;
 mod reader;
 pub mod recorder;
+mod retention_admin;
 mod saver;
 pub mod serve;
 mod traffic;
@@ -204,6 +205,10 @@ impl Clients {
         }
         if world.features.has_stress {
             tasks.push(runtime.spawn(heavy::hold_persistently(common.clone())));
+        }
+        if world.features.has_retention {
+            let rng = SeededRng::new(seed, "retention");
+            tasks.push(runtime.spawn(retention_admin::administer(common.clone(), rng)));
         }
         if manner.has_saver {
             tasks.push(runtime.spawn(saver::save_on(common.clone(), SeededRng::new(seed, "saver"))));

@@ -18,6 +18,7 @@ mod quotas;
 mod reachable;
 mod renewed_lease;
 mod replicated;
+mod retained;
 mod state;
 mod survivor;
 

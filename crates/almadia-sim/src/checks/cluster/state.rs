@@ -5,7 +5,7 @@
 use super::Observation;
 use super::commit::CommittedTerms;
 use super::log_matching::ObservedEntries;
-use super::{log_time, quotas};
+use super::{log_time, quotas, retained};
 use crate::history::{Change, Event, EventType, KeyValue};
 use crate::rng::mix;
 use almadia_command::{ClusterVersion, Command, Kind, LogIndex, Proposal, Range, Revision, Term};
@@ -177,6 +177,9 @@ impl Reference {
     pub fn check_whole(&self, view: &View) -> Result<(), String> {
         let own = self.store.views().load();
         let newest = view.revision();
+        if newest <= own.revision() {
+            retained::check(view, &self.changes)?;
+        }
         if newest < own.compacted() || newest > own.revision() {
             return Ok(());
         }
@@ -298,7 +301,7 @@ pub(super) fn content_of(entry: &Entry) -> Result<almadia_command::Entry, String
 }
 
 /// Converts a store record to etcd's `KeyValue`.
-fn key_value(record: &Record) -> KeyValue {
+pub(super) fn key_value(record: &Record) -> KeyValue {
     KeyValue::decode(record.encoded()).expect("a record's bytes are an encoded KeyValue")
 }
 
