@@ -5,7 +5,7 @@ use protox::prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor, M
 use std::fmt::Write;
 use std::path::Path;
 
-const FILES: [&str; 10] = [
+const FILES: [&str; 11] = [
     "mvccpb/kv.proto",
     "authpb/auth.proto",
     "etcdserverpb/rpc.proto",
@@ -13,6 +13,7 @@ const FILES: [&str; 10] = [
     "v3electionpb/v3election.proto",
     "almadia.proto",
     "almadia/history.proto",
+    "almadia/retention.proto",
     "almadia/usage.proto",
     "grpc/health/v1/health.proto",
     "grpc/reflection/v1/reflection.proto",
@@ -34,7 +35,11 @@ const EXTENSIBLE: [&str; 2] = [
 ];
 
 /// Files whose messages and enumerations are all extensible.
-const EXTENSIBLE_FILES: [&str; 2] = ["almadia/history.proto", "almadia/usage.proto"];
+const EXTENSIBLE_FILES: [&str; 3] = [
+    "almadia/history.proto",
+    "almadia/retention.proto",
+    "almadia/usage.proto",
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Relative to the package, where Cargo runs this script. With an absolute path, a moved checkout compiles again.

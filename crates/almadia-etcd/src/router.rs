@@ -367,6 +367,7 @@ fn route<'a, B: Backend>(
         "almadia.v1.Admin" => Box::pin(admin::serve(shared, method, call)),
         "almadia.v1.History" => Box::pin(history::serve(shared, method, call)),
         "almadia.v1.Quotas" => Box::pin(quotas::serve(shared, method, call)),
+        "almadia.v1.Retention" => Box::pin(history::retention::serve(shared, method, call)),
         "almadia.v1.Usage" => Box::pin(usage::serve(shared, method, call)),
         "almadia.v1.MemberHealth" => Box::pin(member_health::serve(shared, method, call)),
         "grpc.health.v1.Health" => Box::pin(health::serve(shared, method, call)),

@@ -148,11 +148,14 @@ impl<B: Backend> ServiceContext<B> {
     pub(crate) async fn control(&self, caller: &Caller, kind: ControlKind) -> Result<WriteResult, Status> {
         self.root_permit(caller, Freshness::Local).await?;
         // A member of an earlier release would stop at the entry, so it must not enter the log.
-        let version = self.confirmed_version().await?;
-        if version < ClusterVersion::HISTORY {
+        let required = match kind {
+            ControlKind::Retention(_) => ClusterVersion::RETENTION,
+            _ => ClusterVersion::HISTORY,
+        };
+        let version = self.confirmed_version(required).await?;
+        if version < required {
             return Err(Status::failed_precondition(format!(
-                "almadia: this request requires cluster version {}, but the cluster is at version {version}; upgrade all members and remove --max-cluster-version",
-                ClusterVersion::HISTORY
+                "almadia: this request requires cluster version {required}, but the cluster is at version {version}; upgrade all members and remove --max-cluster-version"
             )));
         }
         Ok(self
@@ -160,8 +163,8 @@ impl<B: Backend> ServiceContext<B> {
             .await?)
     }
 
-    async fn confirmed_version(&self) -> Result<ClusterVersion, ApiError> {
-        let is_raised = || self.backend.unchecked.view().cluster_version() >= ClusterVersion::HISTORY;
+    async fn confirmed_version(&self, required: ClusterVersion) -> Result<ClusterVersion, ApiError> {
+        let is_raised = || self.backend.unchecked.view().cluster_version() >= required;
         if !is_raised() {
             self.read_barrier().await?;
             let is_new = self.backend.unchecked.view().revision().get() <= 1

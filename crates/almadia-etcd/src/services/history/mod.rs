@@ -5,6 +5,7 @@
 mod body;
 mod encode;
 mod reader;
+pub(crate) mod retention;
 mod selection;
 mod session;
 
@@ -16,7 +17,7 @@ use crate::transport::wire::ProstResponse;
 use almadia_command::Revision;
 use almadia_member::access::Freshness;
 use almadia_proto::message;
-use almadia_store::RequiredPermission;
+use almadia_store::{RequiredPermission, View};
 use session::HistorySession;
 use std::sync::Arc;
 use tonic::Status;
@@ -43,6 +44,11 @@ async fn changes<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Res
     Ok(shared.paced(&caller, body::respond(session, shared.config.limits.body_timeout)))
 }
 
+fn now_ms<B: Backend>(shared: &ServiceContext<B>, view: &View) -> u64 {
+    let now_ms = shared.backend.cluster_time_ms();
+    now_ms.unwrap_or_else(crate::auth::now_ms).max(view.time_ms())
+}
+
 /// Resolves a time to a revision. Any user may call this, because response headers expose the revision too.
 async fn revision_at<B: Backend>(
     shared: &ServiceContext<B>,
@@ -52,13 +58,16 @@ async fn revision_at<B: Backend>(
     let view = shared
         .authorize(&caller, Freshness::Linearizable, RequiredPermission::User)
         .await?;
-    let now_ms = shared.backend.cluster_time_ms();
-    let now_ms = now_ms.unwrap_or_else(crate::auth::now_ms).max(view.time_ms());
+    let now_ms = now_ms(shared, &view);
     let time_ms = match request.time_ms {
         0 => now_ms.saturating_sub(request.age_ms),
         time_ms => time_ms,
     };
-    let revision = view.revision_at(time_ms).map_err(ApiError::from)?;
+    let revision = match view.revision_at(time_ms) {
+        Ok(None) if request.retained => view.retained_revision_at(time_ms),
+        found => found,
+    };
+    let revision = revision.map_err(ApiError::from)?;
     let oldest_time_ms = view.earliest_time_ms().map_err(ApiError::from)?;
     Ok(MethodResponse::unlogged(ProstResponse(message!(
         pb::RevisionAtResponse {

@@ -9,7 +9,7 @@ use crate::proto::almadia_v1 as pb;
 use almadia_command::{Actor, ClusterId, Revision};
 use almadia_proto::message;
 use almadia_store::watch::Retention;
-use almadia_store::{Change, ChangePage, ChangeQuery, JournalEvent, Position, Provenance, View};
+use almadia_store::{Change, ChangePage, ChangeQuery, JournalEvent, Position, Provenance, Record, View};
 use std::sync::Arc;
 use tonic::Status;
 
@@ -29,6 +29,8 @@ pub(super) struct ChangeReader {
     end: Revision,
     /// Sequence number of the first required event. The stream fails rather than skip it or a later event.
     required_sequence: u64,
+    /// The last revision that may come from the retained history.
+    retained_until: Revision,
     /// Views retained from before recent compactions, for a stream in follow mode.
     pub(super) retention: Option<Arc<Retention>>,
 }
@@ -76,6 +78,11 @@ impl ChangeReader {
                 "almadia: a revision must not be negative",
             ));
         }
+        if request.max_previous_revision > 0 && !request.previous {
+            return Err(Status::invalid_argument(
+                "almadia: max_previous_revision requires previous",
+            ));
+        }
         let requested_end = Some(request.end_revision).filter(|end| *end > 0);
         let limit = if request.follow {
             i64::MAX
@@ -83,8 +90,21 @@ impl ChangeReader {
             view.revision().get()
         };
         let next_sequence = view.journal().last_sequence() + 1;
+        let selection = KeySelection::of(&request);
+        let is_retained = || {
+            view.retention_policy()
+                .prefixes
+                .iter()
+                .any(|prefix| selection.is_under(prefix))
+        };
         let reader = Self {
-            selection: KeySelection::of(&request),
+            // A compaction that overtakes the stream must not silently drop the keys outside the policy's prefixes.
+            retained_until: match request.retained {
+                true if is_retained() => Revision(i64::MAX),
+                true => view.compacted(),
+                false => Revision(0),
+            },
+            selection,
             actor,
             cluster,
             end: Revision(requested_end.map_or(limit, |end| end.min(limit))),
@@ -111,8 +131,13 @@ impl ChangeReader {
 
     /// Returns the position before the first response.
     pub(super) fn start(&self, view: &View) -> Cursor {
+        let retained = self.request.retained.then(|| view.oldest_retained_revision());
         let revision = match self.request.start_revision {
-            0 => view.compacted().get().saturating_add(1),
+            0 => retained
+                .flatten()
+                .unwrap_or(view.compacted())
+                .get()
+                .saturating_add(1),
             revision => revision,
         };
         let first_sequence = if self.request.events {
@@ -213,11 +238,22 @@ impl ChangeReader {
         let retention = self.retention.as_ref().filter(|_| first <= view.compacted());
         let retained = retention.and_then(|retention| retention.view_with(first));
         let source = retained.as_deref().unwrap_or(view);
-        // The compacted revision has lost its previous versions, and a client would take its keys for new ones.
-        if request.previous && first <= source.compacted() {
+        let is_wanted = |key: &[u8]| self.selection.contains(key) && access.may_read(key);
+        let mut page = if first <= source.compacted().min(self.retained_until) {
+            query.last = last.min(self.retained_until);
+            view.read_retained_changes(&query, is_wanted)?
+        } else if request.previous && first <= source.compacted() {
+            // The compacted revision has lost its previous versions, and a client would take its keys for new ones.
             return Err(ApiError::Compacted);
+        } else {
+            source.read_changes(&query, is_wanted)?
+        };
+        if let revision @ 1.. = request.max_previous_revision {
+            let is_old = |previous: &Record| previous.mod_revision().get() <= revision;
+            page.changes
+                .retain(|change| change.previous.as_ref().is_some_and(is_old));
         }
-        Ok(source.read_changes(&query, |key| self.selection.contains(key) && access.may_read(key))?)
+        Ok(page)
     }
 
     fn other_fields(&self, view: &View, cursor: &Cursor, events: &[JournalEvent]) -> pb::ChangesResponse {

@@ -41,6 +41,20 @@ impl KeySelection {
         Self { range, excluded }
     }
 
+    /// Selects the keys with a prefix.
+    pub(super) fn under(prefix: &[u8]) -> Self {
+        Self {
+            range: KeyInterval::new(prefix, &almadia_store::prefix_end(prefix)),
+            excluded: Vec::new(),
+        }
+    }
+
+    /// Whether all selected keys have this prefix.
+    pub(super) fn is_under(&self, prefix: &[u8]) -> bool {
+        let (own, outer) = (&self.range, Self::under(prefix).range);
+        outer.contains(&own.start) && (outer.end.is_none() || own.end.is_some() && own.end <= outer.end)
+    }
+
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         let before = self.excluded.partition_point(|prefix| prefix[..] <= *key);
         let nearest = self.excluded[..before].last();

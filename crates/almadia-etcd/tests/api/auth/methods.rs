@@ -265,6 +265,8 @@ fn own() -> Vec<MethodCase> {
         admin("almadia.v1.MemberHealth/Get", AllowedUsers::Users),
         admin("almadia.v1.History/Changes", AllowedUsers::Users),
         admin("almadia.v1.History/RevisionAt", AllowedUsers::Users),
+        admin("almadia.v1.Retention/Get", AllowedUsers::Users),
+        admin("almadia.v1.Retention/Set", AllowedUsers::Root).comes_to("the policy is missing"),
         admin("almadia.v1.Usage/DiskUsage", AllowedUsers::Root),
         admin("almadia.v1.Usage/Top", AllowedUsers::Root),
         admin("almadia.v1.Quotas/Set", AllowedUsers::Root).comes_to("the quota is missing"),

@@ -215,6 +215,7 @@ targets! {
     member_health: "almadia.v1.MemberHealth", FakeBackend;
     history: "almadia.v1.History", FakeBackend;
     usage: "almadia.v1.Usage", FakeBackend;
+    retention: "almadia.v1.Retention", FakeBackend;
     quotas: "almadia.v1.Quotas", FakeBackend;
     leases_of_a_member: "etcdserverpb.Lease", Member;
     cluster_of_a_member: "etcdserverpb.Cluster", Member;

@@ -96,6 +96,7 @@ async fn every_service_can_be_described() {
         "almadia.v1.History",
         "almadia.v1.Usage",
         "almadia.v1.Quotas",
+        "almadia.v1.Retention",
         "grpc.health.v1.Health",
         "grpc.reflection.v1.ServerReflection",
     ] {
