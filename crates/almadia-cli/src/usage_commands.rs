@@ -7,7 +7,7 @@ use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
 use almadia_client::global::GlobalOptions;
 use almadia_client::login::LoginSource;
-use almadia_client::{du, quota, top};
+use almadia_client::{du, quota, retention, top};
 
 /// The commands.
 #[derive(Debug, clap::Subcommand)]
@@ -20,6 +20,9 @@ pub enum UsageCommand {
     /// Manage the quotas and priorities of prefixes.
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
+    /// Manage the history that is kept for undo after a compaction.
+    #[command(subcommand)]
+    Retention(retention::RetentionCommand),
 }
 
 /// Runs a command as the user that `login` returns, and returns its exit code.
@@ -40,6 +43,7 @@ pub fn run(
         let report = match command {
             UsageCommand::Du(arguments) => du::run(arguments, &cluster).await?,
             UsageCommand::Top(arguments) => top::run(arguments, output, &cluster).await?,
+            UsageCommand::Retention(command) => retention::run(command, &cluster).await?,
             UsageCommand::Quota(command) => quota::run(command, &cluster).await?,
         };
         report.print(output).map(|()| report.exit_code)

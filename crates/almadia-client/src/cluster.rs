@@ -11,6 +11,7 @@ use std::time::Duration;
 use almadia_pacing::Backoff;
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::quotas_client::QuotasClient;
+use almadia_proto::almadia_v1::retention_client::RetentionClient;
 use almadia_proto::almadia_v1::usage_client::UsageClient;
 use almadia_proto::etcdserverpb::auth_client::AuthClient;
 use almadia_proto::etcdserverpb::cluster_client::ClusterClient;
@@ -414,6 +415,7 @@ services!(
     LockClient,
     MaintenanceClient,
     QuotasClient,
+    RetentionClient,
     UsageClient,
     WatchClient
 );

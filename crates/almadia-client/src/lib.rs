@@ -56,6 +56,7 @@ mod progress;
 pub mod put;
 pub mod quota;
 mod released;
+pub mod retention;
 pub mod role;
 mod security;
 mod slow;

@@ -141,6 +141,16 @@ pub fn tell_part(text: impl std::fmt::Display) {
     let _ = write!(std::io::stderr(), "{text}");
 }
 
+/// Formats a time so that `--to-time` accepts it; 0 is "unknown".
+pub fn format_time(time_ms: u64) -> String {
+    let time = i64::try_from(time_ms).ok().filter(|time_ms| *time_ms > 0);
+    time.and_then(chrono::DateTime::from_timestamp_millis)
+        .map_or_else(
+            || "unknown".to_owned(),
+            |time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true),
+        )
+}
+
 /// Adds `name` with the bytes as text, or `name_base64` when they are not UTF-8.
 pub fn insert_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {

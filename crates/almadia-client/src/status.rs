@@ -79,6 +79,7 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
     let answered = statuses.into_iter().filter(|status| status.answer.is_ok());
     let answered: Vec<Address> = answered.map(|status| status.address).collect();
     status_health::add(&mut report, cluster, answered.clone()).await;
+    super::retention::add_reach(&mut report, cluster, answered.clone()).await;
     slow::add(&mut report, cluster, answered).await;
     Ok(report)
 }

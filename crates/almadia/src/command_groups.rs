@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Server commands", &["server", "demo"]),
     ("Key-value commands", &["put", "get", "del", "txn", "watch"]),
-    ("History commands", &["history", "undo", "kube"]),
+    ("History commands", &["history", "undo", "kube", "retention"]),
     ("Coordination commands", &["lease", "lock", "elect"]),
     (
         "Status commands",

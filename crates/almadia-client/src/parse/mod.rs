@@ -3,9 +3,11 @@
 //! Flags, environment variables, the config file and client commands share these parsers, so that a value means the
 //! same everywhere. Each accepts the same input as etcd. Errors describe the expected format in one line.
 
+mod age;
 mod duration;
 mod number;
 
+pub use age::{age_ambiguity, age_ms};
 pub use almadia_net::url::{ClientUrl, Url, UrlError, split_urls};
 pub use duration::{duration, nanoseconds};
 pub use number::{signed, size, whole};
