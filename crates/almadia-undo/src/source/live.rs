@@ -1,4 +1,4 @@
-//! Reads the uncompacted history of a running cluster.
+//! Reads the history of a running cluster.
 
 use std::ops::ControlFlow;
 
@@ -10,6 +10,7 @@ use almadia_proto::almadia_v1::history_client::HistoryClient;
 use almadia_proto::almadia_v1::{self as pb, ChangesResponse, RevisionAtResponse};
 use almadia_proto::message;
 
+use super::retained::RetainedHistory;
 use super::{HistoryItem, HistoryPoint, HistoryQuery, HistoryVisitor, PointOrigin, etcd};
 
 /// Looks up the target time, or the current time for a revision. The response has the history's bounds.
@@ -31,7 +32,11 @@ async fn revision_at(
         RequestedPoint::Revision(_) => (0, 0),
     };
     let response = cluster.call(RetryPolicy::Freely, |connection| async move {
-        let message = message!(pb::RevisionAtRequest { time_ms, age_ms });
+        let message = message!(pb::RevisionAtRequest {
+            time_ms,
+            age_ms,
+            retained: true
+        });
         HistoryClient::new(connection).revision_at(request(message)).await
     });
     match response.await {
@@ -62,14 +67,44 @@ pub(super) async fn latest(cluster: &Cluster) -> Result<HistoryPoint, CommandErr
 
 /// Resolves `target` to a point.
 pub(super) async fn resolve(cluster: &Cluster, target: RequestedPoint) -> Result<HistoryPoint, CommandError> {
-    point_of(target, &look_up(cluster, target).await?).map_err(|(cause, nearest)| {
+    find_point(cluster, target).await?.map_err(|(cause, nearest)| {
         CommandError::failed(format!("{cause}; the nearest restorable point is {nearest}"))
+    })
+}
+
+/// Like [`point_of`], but includes the retained history.
+async fn find_point(
+    cluster: &Cluster,
+    target: RequestedPoint,
+) -> Result<Result<HistoryPoint, (String, String)>, CommandError> {
+    let found = look_up(cluster, target).await?;
+    let (revision, time_ms) = match target {
+        RequestedPoint::Revision(revision) => (revision, 0),
+        _ => (found.revision, found.time_ms),
+    };
+    let outcome = point_of(target, &found);
+    if revision >= found.oldest_revision {
+        return Ok(outcome);
+    }
+    Ok(match RetainedHistory::of(cluster).await? {
+        Some(history) if revision >= history.revision => Ok(HistoryPoint {
+            revision,
+            time_ms,
+            origin: PointOrigin::Retained,
+        }),
+        Some(history) => outcome.map_err(|(cause, nearest)| {
+            (
+                cause,
+                format!("{}, and otherwise {nearest}", history.describe_start()),
+            )
+        }),
+        None => outcome,
     })
 }
 
 /// Describes the restorable point that is nearest to `target`.
 pub(super) async fn nearest(cluster: &Cluster, target: RequestedPoint) -> Option<String> {
-    Some(match point_of(target, &look_up(cluster, target).await.ok()?) {
+    Some(match find_point(cluster, target).await.ok()? {
         Ok(point) => format_point(point.revision, point.time_ms),
         Err((_, nearest)) => nearest,
     })
@@ -94,13 +129,13 @@ fn point_of(target: RequestedPoint, found: &RevisionAtResponse) -> Result<Histor
         }
         RequestedPoint::Revision(revision) if revision < found.oldest_revision => Err((
             format!("revision {revision} is compacted ({USE_ARCHIVE})"),
-            oldest,
+            format_point(found.oldest_revision, found.oldest_time_ms),
         )),
         RequestedPoint::Revision(revision) => point(revision, 0),
         _ if found.now_ms > 0 && found.time_ms > found.now_ms => {
             Err((format!("{time} is in the future"), current))
         }
-        _ if found.revision > 0 => point(found.revision, found.time_ms),
+        _ if found.revision >= found.oldest_revision.max(1) => point(found.revision, found.time_ms),
         _ if found.oldest_time_ms == 0 => Err((
             "the cluster's history has no times yet (use --to-revision)".to_owned(),
             oldest,
@@ -131,14 +166,20 @@ pub(super) async fn changes(
         _ => 0,
     };
     let first = query.first_revision.max(before + 1);
-    if first <= found.oldest_revision && found.oldest_revision > 1 && query.keys.is_some() {
-        let notice = compaction_notice(found.oldest_revision);
-        if visit(HistoryItem::Notice(&notice))?.is_break() {
-            return Ok(());
+    let mut oldest = found.oldest_revision;
+    if let Some(keys) = query.keys.as_ref().filter(|_| first <= oldest && oldest > 1) {
+        let history = RetainedHistory::with_any(cluster, keys).await?;
+        oldest = history.as_ref().map_or(oldest, |history| history.revision);
+        let start = (first <= oldest && oldest > 1).then(|| compaction_notice(oldest));
+        let limits = history.and_then(|history| history.notice(keys, found.oldest_revision));
+        for notice in start.iter().chain(&limits) {
+            if visit(HistoryItem::Notice(notice))?.is_break() {
+                return Ok(());
+            }
         }
     }
     let last = query.last_revision.min(found.current_revision);
-    if !query.events && (last < first || last <= found.oldest_revision) {
+    if !query.events && (last < first || last <= oldest) {
         return Ok(());
     }
     // Events have revisions of their own, so only a query without them is narrowed.
@@ -150,16 +191,22 @@ pub(super) async fn changes(
             .as_ref()
             .map(|keys| keys.end.clone())
             .unwrap_or_default(),
-        start_revision: if is_narrow && first > found.oldest_revision {
-            first
-        } else {
-            0
-        },
+        start_revision: if is_narrow && first > oldest { first } else { 0 },
         end_revision: if is_narrow { last } else { 0 },
         values: query.values,
         previous: query.previous,
         events: query.events,
+        retained: oldest < found.oldest_revision,
     });
+    stream(cluster, message, visit).await
+}
+
+/// Passes the results of a `Changes` call to `visit`.
+pub(super) async fn stream(
+    cluster: &Cluster,
+    message: pb::ChangesRequest,
+    visit: HistoryVisitor<'_>,
+) -> Result<(), CommandError> {
     let opened = cluster.call(RetryPolicy::Freely, |connection| {
         let mut client = HistoryClient::new(connection).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let message = request(message.clone());
@@ -214,7 +261,7 @@ fn visit_response(
     Ok(ControlFlow::Continue(()))
 }
 
-/// Returns the oldest revision to which the keys can go back, and its time or 0.
+/// Returns the oldest revision that is not compacted, and its time or 0.
 pub(super) async fn oldest(cluster: &Cluster, keys: &super::KeyRange) -> Result<(i64, u64), CommandError> {
     Ok(match revision_at(cluster, RequestedPoint::Age(0)).await? {
         Some(found) => (found.oldest_revision, found.oldest_time_ms),

@@ -8,6 +8,7 @@ mod live;
 pub(crate) mod pager;
 mod previous;
 mod reach;
+mod retained;
 pub(crate) mod selection;
 mod snapshot;
 
@@ -31,6 +32,7 @@ use bytes::Bytes;
 use archived::ArchivedHistory;
 use backups::BackupSeries;
 use pager::RangePager;
+use retained::RetainedHistory;
 
 /// Maximum number of attempts at work that compactions overtake. The result of the last attempt counts.
 pub(crate) const OVERTAKEN_ATTEMPTS_MAX: u32 = 5;
@@ -71,6 +73,8 @@ enum PointOrigin {
     Cluster,
     /// See [`HistoryPoint::or_newer`].
     ClusterOrNewer,
+    /// A compacted revision, whose state the cluster has only for the retained keys.
+    Retained,
     Archive(archive::RestorePoint),
     /// An index into a [`BackupSeries`].
     Backup(usize),
@@ -120,6 +124,11 @@ impl HistoryPoint {
             time_ms: 0,
             origin: PointOrigin::ClusterOrNewer,
         }
+    }
+
+    /// Whether the cluster has compacted the point, and has it only in its retained history.
+    pub fn is_retained(&self) -> bool {
+        matches!(self.origin, PointOrigin::Retained)
     }
 
     /// Returns the archive timeline that contains the point.
@@ -256,6 +265,9 @@ impl<'a> HistorySource<'a> {
     pub async fn excluded(&self, point: HistoryPoint) -> Result<Vec<Bytes>, CommandError> {
         match (self, point.archived()) {
             (Self::Archived(history), Some(point)) => history.archive.excluded_at(point).await,
+            (Self::Live(cluster), _) if point.is_retained() => {
+                Ok(RetainedHistory::at(cluster, point).await?.policy.exclude_prefixes)
+            }
             _ => Ok(Vec::new()),
         }
     }
@@ -278,6 +290,9 @@ impl<'a> HistorySource<'a> {
         visit: VersionVisitor<'_>,
     ) -> Result<(), CommandError> {
         let cluster = match (self, point.origin) {
+            (Self::Live(cluster), PointOrigin::Retained) => {
+                return retained::state(cluster, point, range, is_wanted, visit).await;
+            }
             (Self::Live(cluster), _) => cluster,
             (Self::Backups(series), PointOrigin::Backup(index)) => {
                 return series.snapshot(index).await?.state(point.revision, range, visit);
@@ -306,7 +321,7 @@ fn tell_limits(limits: &str) {
     TOLD.call_once(|| tell_line(&format!("almadia: {limits}")));
 }
 
-/// Returns the oldest revision to which the cluster can take the keys back, or 0 if it does not tell.
+/// Returns the oldest revision that the cluster has not compacted, or 0 if it does not tell.
 pub(crate) async fn oldest_live_revision(cluster: &Cluster, keys: &KeyRange) -> i64 {
     live::oldest(cluster, keys)
         .await
@@ -326,9 +341,16 @@ async fn read_live_changes(
         query.last_revision = query.last_revision.min(last.revision);
     }
     for _ in 1..OVERTAKEN_ATTEMPTS_MAX {
-        match live::changes(cluster, &query, visit).await {
-            // All changes so far are compacted, so the next stream repeats none. It would repeat events.
-            Err(error) if pager::is_compacted(&error) && !query.events => {}
+        let mut next = query.first_revision;
+        let mut counted = |item: HistoryItem<'_>| {
+            if let HistoryItem::Revision(revision) = item {
+                next = revision.revision + i64::from(!revision.is_partial);
+            }
+            visit(item)
+        };
+        match live::changes(cluster, &query, &mut counted).await {
+            // The next stream would repeat events.
+            Err(error) if pager::is_compacted(&error) && !query.events => query.first_revision = next,
             outcome => return outcome,
         }
     }

@@ -1,8 +1,11 @@
 //! Says how far back a source's history reaches.
 
 use almadia_archive::point::format_time;
+use almadia_client::cluster::Cluster;
+use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
 
+use super::retained::RetainedHistory;
 use super::{HistorySource, live};
 
 impl HistorySource<'_> {
@@ -10,7 +13,7 @@ impl HistorySource<'_> {
     /// results, so it never fails.
     pub async fn reach(&self, keys: &KeyRange) -> String {
         let start = match self {
-            Self::Live(cluster) => match live::oldest(cluster, keys).await {
+            Self::Live(cluster) => match oldest_restorable(cluster, keys).await {
                 Ok((revision, time_ms)) => describe_start(revision, time_ms),
                 Err(error) => format!("an unknown point ({error})"),
             },
@@ -27,6 +30,13 @@ impl HistorySource<'_> {
             Self::Archived(_) => "archive",
             Self::Backups(_) => "snapshot",
         }
+    }
+}
+
+async fn oldest_restorable(cluster: &Cluster, keys: &KeyRange) -> Result<(i64, u64), CommandError> {
+    match RetainedHistory::with_any(cluster, keys).await? {
+        Some(history) if history.covers(keys) => Ok((history.revision, history.time_ms)),
+        _ => live::oldest(cluster, keys).await,
     }
 }
 

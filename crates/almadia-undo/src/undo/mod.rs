@@ -281,8 +281,9 @@ impl UndoRun<'_> {
         timeline: Option<u32>,
     ) -> Result<EarlierState, CommandError> {
         let resolved = self.resolve(target, timeline).await;
-        if let (Err(_), RequestedPoint::Revision(revision), HistorySource::Live(_)) =
-            (&resolved, target, &self.source)
+        // The retained history may lack some keys of the plan.
+        if resolved.as_ref().map_or(true, HistoryPoint::is_retained)
+            && let (RequestedPoint::Revision(revision), HistorySource::Live(_)) = (target, &self.source)
             && let Some(file) = self.copy_file(revision)
             && let Some(copy) = file.load()?
         {
@@ -469,7 +470,7 @@ impl UndoRun<'_> {
                     file.path.display()
                 ),
                 Err(error) => format!(
-                    "This plan expires with the next compaction, under Kubernetes within minutes, because \
+                    "This plan expires with the next compaction, unless its keys are retained, because \
                      its values were not saved: {error}."
                 ),
             });
@@ -551,8 +552,7 @@ impl UndoRun<'_> {
             .filter(|first| **first <= current_revision)
             && *first <= oldest_live_revision(self.cluster, &self.request.range()).await
         {
-            let note =
-                "The writes of an earlier run are compacted, so reversing them needs --from and an archive.";
+            let note = "The writes of an earlier run are compacted, so reversing them needs --from and an archive, unless their keys are retained.";
             reporter.notes.push(note.to_owned());
         }
         // After a conflict or a failure, the copy may have the only remaining version of a key.

@@ -7,6 +7,7 @@ mod namespace;
 mod plans;
 mod points;
 mod reading;
+mod retained;
 mod snapshots;
 
 use crate::deployment::{Deployment, PROGRAM, STABLE_LEADER, failed, succeeded};
