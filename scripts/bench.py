@@ -39,6 +39,7 @@ from large_archive import large_archive
 from large_snapshot import large_snapshot
 from lost_disks import lost_disks
 from restore_points import restore_points
+from retained_history import retained_history
 from tenants import tenants
 from write_flood import write_flood
 
@@ -65,7 +66,7 @@ SUITES: dict[str, Callable[[], None]] = {
     "undo": table(
         "Measures continuous backup, restore to a point, history and undo against a real MinIO.",
         lost_disks, restore_points, large_archive, kube_deleted, costs.author_cost, costs.follower_cost,
-        large_snapshot,
+        large_snapshot, retained_history,
     ),
     "scale": scale.main,
     "size": size.main,
