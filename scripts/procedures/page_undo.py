@@ -20,3 +20,9 @@ def deleted_key(lab: Lab) -> None:
     a.run(f"almadia del /app/config; almadia compact {lab.revision + 1}")
     a.run(lab["undo:from-archive"].replace("4711", lab.revision))
     lab.check()
+
+    find("prefixes: /app/, /registry/", a.run(lab["undo:retention"]))
+    a.run(f"almadia del /app/config; almadia compact {lab.revision + 1}")
+    a.run(f"almadia undo /app/config --to-revision {lab.revision} --yes")
+    lab.check()
+    find("nothing is retained", a.run(lab["undo:erase"]))
