@@ -9,7 +9,9 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use almadia_client::error::CommandError;
+use almadia_proto::almadia_v1::RetentionPolicy;
 use almadia_proto::mvccpb::KeyValue;
+use bytes::Bytes;
 use prost::Message;
 use tempfile::NamedTempFile;
 
@@ -32,7 +34,8 @@ pub(super) enum CopySection {
     EarlierKeys = 0,
     EarlierObjects = 1,
     PlannedObjects = 2,
-    /// Has the identity as its key, the format as its version, and the two revisions of the plan.
+    /// Has the identity as its key, the format as its version, and the two revisions of the plan. Its value is a
+    /// `RetentionPolicy` with the excluded prefixes, so that a release that would ignore them rejects the file.
     Trailer = 3,
 }
 
@@ -40,6 +43,8 @@ pub(super) enum CopySection {
 pub(super) struct PlanCopy {
     to_revision: i64,
     pub plan_revision: i64,
+    /// The prefixes whose earlier state is unknown.
+    pub excluded: Vec<Bytes>,
     /// The selected range at the target revision, until the comparison takes it.
     pub earlier_keys: Spool<KeyValue>,
     /// The Kubernetes objects at the target revision and at the plan's revision. Version 0 is a missing object.
@@ -58,6 +63,8 @@ pub(super) struct CopyFile {
 pub(super) struct CopyWriter {
     file: BufWriter<NamedTempFile>,
     size_bytes: usize,
+    /// See [`PlanCopy::excluded`].
+    pub excluded: Vec<Bytes>,
 }
 
 impl EarlierState {
@@ -91,9 +98,12 @@ impl CopyFile {
         let mut writer = CopyWriter {
             file: BufWriter::new(file),
             size_bytes: 0,
+            excluded: Vec::new(),
         };
         fill(&mut writer)?;
-        writer.push(CopySection::Trailer, &self.trailer(plan_revision))?;
+        let exclude_prefixes = std::mem::take(&mut writer.excluded);
+        let policy = almadia_proto::message!(RetentionPolicy { exclude_prefixes });
+        writer.push(CopySection::Trailer, &self.trailer(plan_revision, &policy))?;
         let file = writer
             .file
             .into_inner()
@@ -113,11 +123,14 @@ impl CopyFile {
         while let Some((section, pair)) = read_frame(&mut file) {
             if let Some(spool) = sections.get_mut(usize::from(section)) {
                 spool.push(&pair)?;
-            } else if pair == self.trailer(pair.mod_revision) {
+            } else if let Ok(policy) = RetentionPolicy::decode(&pair.value[..])
+                && pair == self.trailer(pair.mod_revision, &policy)
+            {
                 let [keys, earlier, planned] = sections.map(SpoolWriter::finish);
                 return Ok(Some(PlanCopy {
                     to_revision: self.to_revision,
                     plan_revision: pair.mod_revision,
+                    excluded: policy.exclude_prefixes,
                     earlier_keys: keys?,
                     earlier_objects: earlier?,
                     planned_objects: planned?,
@@ -133,9 +146,10 @@ impl CopyFile {
         let _ = std::fs::remove_file(&self.path);
     }
 
-    fn trailer(&self, plan_revision: i64) -> KeyValue {
+    fn trailer(&self, plan_revision: i64, policy: &RetentionPolicy) -> KeyValue {
         KeyValue {
             key: self.identity.clone().into(),
+            value: policy.encode_to_vec().into(),
             version: FORMAT_VERSION,
             create_revision: self.to_revision,
             mod_revision: plan_revision,

@@ -387,7 +387,7 @@ impl UndoRun<'_> {
     ) -> Result<PlannedWrites, CommandError> {
         let excluded = match origin {
             EarlierState::History(point) => self.excluded(*point).await?,
-            EarlierState::Copy(_) => Vec::new(),
+            EarlierState::Copy(copy) => copy.excluded.clone(),
         };
         let (request, source) = (&self.request, self.source);
         let mut rules = UndoPolicy {
@@ -487,6 +487,7 @@ impl UndoRun<'_> {
             .ok_or_else(|| CommandError::failed("there is no home directory"))?;
         file.save(plan.plan_revision, |copy| {
             if let Some(keys) = &mut work.keys {
+                copy.excluded.clone_from(&keys.comparison.excluded);
                 keys.comparison.state.seek(0)?;
                 while let Some(pair) = keys.comparison.state.read()? {
                     copy.push(CopySection::EarlierKeys, &pair)?;

@@ -59,9 +59,8 @@ async fn undo_outlasts_compactions_until_the_history_is_erased() {
         );
         assert!(error.contains("/app/"), "{error}");
     }
-    site.run_all(&[&format!(
-        "undo --prefix /app/ --to-time {time} --delete-created --yes"
-    )]);
+    let undo = format!("undo --prefix /app/ --to-time {time} --delete-created");
+    site.run_all(&[&undo, &format!("{undo} --yes")]);
     assert_eq!(site.contents().await, "a=old b=old c=old d=old x=later");
 
     site.outputs("retention erase", 2);
