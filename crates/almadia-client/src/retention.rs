@@ -16,6 +16,8 @@ use super::global::Address;
 use super::output::{Report, format_time};
 use super::usage_output::{bytes, explain, name, named};
 
+const ERASED: &str = "erased the retained history; each member now removes its files\n";
+
 /// The subcommands of `almadia retention`. If authentication is enabled, changes require the root role.
 #[derive(Clone, Debug, clap::Subcommand)]
 #[non_exhaustive]
@@ -70,15 +72,19 @@ pub struct RetentionSetArguments {
     /// Erase the retained history. Required to change the prefixes, or to stop retaining.
     #[arg(long)]
     erase: bool,
+    /// Confirm a duration that is shorter than the retained history, whose older part is then removed.
+    #[arg(long)]
+    yes: bool,
 }
 
 fn duration_ms(text: &str) -> Result<u64, &'static str> {
     let duration_ms = match text.trim() {
         "0" => Some(0),
-        text => super::parse::age_ms(text).filter(|_| text.starts_with(|first: char| first.is_ascii_digit())),
+        text => super::parse::age_ms(text)
+            .filter(|ms| *ms >= 1000 && text.starts_with(|first: char| first.is_ascii_digit())),
     };
     super::parse::age_ambiguity(text).map_or(
-        duration_ms.ok_or("expected a duration such as 90m, 24h or 7d"),
+        duration_ms.ok_or("expected 0, or a duration of at least 1s such as 90m, 24h or 7d"),
         Err,
     )
 }
@@ -89,6 +95,37 @@ fn percent(text: &str) -> Result<u32, &'static str> {
 }
 
 impl RetentionSetArguments {
+    /// Rejects likely mistakes, which would otherwise be noticed only when an undo fails.
+    fn check(&self, status: &RetentionStatus) -> Result<(), CommandError> {
+        let mut prefixes = self
+            .prefix
+            .iter()
+            .chain(&self.exclude_prefix)
+            .map(|prefix| prefix.as_bytes());
+        if let Some(prefix) = prefixes.find(|prefix| prefix.contains(&b',') || prefix.contains(&b'*')) {
+            return Err(CommandError::usage(format!(
+                "a prefix is neither a list nor a pattern: end '{}' before its comma or asterisk, and repeat the flag for each prefix",
+                name(prefix)
+            )));
+        }
+        let reach_ms = match &status.policy {
+            Some(policy) if status.retained_revision > 0 => policy
+                .duration_ms
+                .min(status.now_ms.saturating_sub(status.retained_time_ms)),
+            _ => 0,
+        };
+        match self.duration {
+            Some(duration_ms @ 1..) if duration_ms < reach_ms && !self.yes && !self.erase => {
+                Err(CommandError::usage(format!(
+                    "undo reaches back {}, and this duration removes all but {}; confirm it with --yes",
+                    span(reach_ms),
+                    span(duration_ms)
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn merge_into(&self, mut policy: RetentionPolicy) -> RetentionPolicy {
         for (given, list) in [
             (&self.prefix, &mut policy.prefixes),
@@ -117,10 +154,9 @@ pub async fn run(command: &RetentionCommand, cluster: &Cluster) -> Result<Report
         RetentionCommand::Status => {
             describe_policy(&status) + &describe_reach(&status) + "\n" + &describe_size(&status)
         }
+        RetentionCommand::Set(arguments) if arguments.erase => describe_policy(&status) + ERASED,
         RetentionCommand::Set(_) => describe_policy(&status),
-        RetentionCommand::Erase { .. } => {
-            "erased the retained history; each member now removes its files\n".to_owned()
-        }
+        RetentionCommand::Erase { .. } => ERASED.to_owned(),
     };
     Ok(Report::new(text, to_json(&status)))
 }
@@ -128,10 +164,14 @@ pub async fn run(command: &RetentionCommand, cluster: &Cluster) -> Result<Report
 async fn execute(command: &RetentionCommand, cluster: &Cluster) -> Result<RetentionStatus, CommandError> {
     let request = match command {
         RetentionCommand::Status => return status(cluster).await,
-        RetentionCommand::Set(arguments) => message!(RetentionSetRequest {
-            policy: Some(arguments.merge_into(status(cluster).await?.policy.unwrap_or_default())),
-            erase: arguments.erase,
-        }),
+        RetentionCommand::Set(arguments) => {
+            let status = status(cluster).await?;
+            arguments.check(&status)?;
+            message!(RetentionSetRequest {
+                policy: Some(arguments.merge_into(status.policy.unwrap_or_default())),
+                erase: arguments.erase,
+            })
+        }
         RetentionCommand::Erase { yes: true } => message!(RetentionSetRequest { erase: true }),
         RetentionCommand::Erase { yes: false } => {
             return Err(CommandError::usage(
@@ -220,6 +260,7 @@ fn describe_reach(status: &RetentionStatus) -> String {
                 describe_prefixes(&policy.prefixes)
             )
         }
+        Some(policy) if policy.duration_ms == 0 => format!("{all}; compacted changes are not retained"),
         _ => all,
     }
 }
@@ -256,4 +297,49 @@ fn to_json(status: &RetentionStatus) -> Value {
         "used_bytes": status.used_bytes,
         "limit_bytes": status.limit_bytes,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    #[derive(Parser)]
+    struct CommandLine {
+        #[command(flatten)]
+        set: RetentionSetArguments,
+    }
+
+    #[test]
+    fn likely_mistakes_are_rejected() {
+        let status = message!(RetentionStatus {
+            policy: Some(message!(RetentionPolicy {
+                duration_ms: 86_400_000
+            })),
+            retained_revision: 5,
+            now_ms: 3_600_000,
+        });
+        let is_accepted = |line: &str| {
+            let parsed = CommandLine::try_parse_from(["set"].into_iter().chain(line.split(' ')));
+            parsed.is_ok_and(|line| line.set.check(&status).is_ok())
+        };
+        for line in [
+            "--duration 2h",
+            "--duration 30D",
+            "--duration 30m --yes",
+            "--disk-percent 10%",
+        ] {
+            assert!(is_accepted(line), "{line}");
+        }
+        for line in [
+            "--duration 30m",
+            "--duration 1M --yes",
+            "--duration 24",
+            "--prefix /a/,/b/",
+            "--exclude-prefix /a/*",
+            "--erase",
+        ] {
+            assert!(!is_accepted(line), "{line}");
+        }
+    }
 }

@@ -255,7 +255,11 @@ impl Maintenance {
     /// Verifies one segment, so that corruption is repaired while memory or peers still have the records.
     async fn scrub(&self) {
         let _slice = self.keeper.scheduler().begin(BackgroundJob::Scrub);
-        match self.on_keeper(DiskStore::scrub).await {
+        let scrub = |keeper: &mut DiskStore, view: &View| {
+            keeper.scrub_retained_history();
+            keeper.scrub(view)
+        };
+        match self.on_keeper(scrub).await {
             Ok(Ok(ScrubResult::Repaired(damage))) => {
                 tracing::error!(
                     ?damage,

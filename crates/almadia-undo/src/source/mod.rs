@@ -341,16 +341,18 @@ async fn read_live_changes(
         query.last_revision = query.last_revision.min(last.revision);
     }
     for _ in 1..OVERTAKEN_ATTEMPTS_MAX {
-        let mut next = query.first_revision;
+        let (mut next, mut is_partial) = (query.first_revision, false);
         let mut counted = |item: HistoryItem<'_>| {
             if let HistoryItem::Revision(revision) = item {
-                next = revision.revision + i64::from(!revision.is_partial);
+                (next, is_partial) = (revision.revision + 1, revision.is_partial);
             }
             visit(item)
         };
         match live::changes(cluster, &query, &mut counted).await {
-            // The next stream would repeat events.
-            Err(error) if pager::is_compacted(&error) && !query.events => query.first_revision = next,
+            // The next stream would repeat events, or the first part of a revision.
+            Err(error) if pager::is_compacted(&error) && !query.events && !is_partial => {
+                query.first_revision = next
+            }
             outcome => return outcome,
         }
     }

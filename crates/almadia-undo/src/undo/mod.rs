@@ -360,6 +360,7 @@ impl UndoRun<'_> {
             UndoSelection::Object(named) => single(&named.key),
         };
         let excluded = self.source.excluded(point).await?;
+        let is_routine = |prefix: &[u8]| prefix.ends_with(b"leases/") || prefix.ends_with(b"/events/");
         for prefix in excluded.iter().filter(|prefix| overlaps(&range, prefix)) {
             let text = format!(
                 "{} excludes the keys under {}",
@@ -372,6 +373,8 @@ impl UndoRun<'_> {
                 )));
             }
             let notes = match self.source {
+                // They are Leases and Events, which the undo of an object leaves out anyway.
+                HistorySource::Live(_) if required != range && is_routine(prefix) => continue,
                 HistorySource::Live(_) => &mut self.reporter.text_notes,
                 _ => &mut self.reporter.notes,
             };

@@ -17,7 +17,7 @@ use crate::transport::wire::ProstResponse;
 use almadia_command::Revision;
 use almadia_member::access::Freshness;
 use almadia_proto::message;
-use almadia_store::{RequiredPermission, View};
+use almadia_store::{Refusal, RequiredPermission, View};
 use session::HistorySession;
 use std::sync::Arc;
 use tonic::Status;
@@ -44,6 +44,16 @@ async fn changes<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Res
     Ok(shared.paced(&caller, body::respond(session, shared.config.limits.body_timeout)))
 }
 
+/// Converts an error of the retained history. An unreadable file says nothing about the store or the other members.
+fn retained_status(refusal: Refusal) -> Status {
+    match refusal {
+        Refusal::Corrupt => Status::unavailable(
+            "almadia: this member cannot read a file of its retained history; use another endpoint, or retry when it has copied the file from a peer",
+        ),
+        other => ApiError::from(other).into(),
+    }
+}
+
 fn now_ms<B: Backend>(shared: &ServiceContext<B>, view: &View) -> u64 {
     let now_ms = shared.backend.cluster_time_ms();
     now_ms.unwrap_or_else(crate::auth::now_ms).max(view.time_ms())
@@ -63,11 +73,10 @@ async fn revision_at<B: Backend>(
         0 => now_ms.saturating_sub(request.age_ms),
         time_ms => time_ms,
     };
-    let revision = match view.revision_at(time_ms) {
-        Ok(None) if request.retained => view.retained_revision_at(time_ms),
+    let revision = match view.revision_at(time_ms).map_err(ApiError::from)? {
+        None if request.retained => view.retained_revision_at(time_ms).map_err(retained_status)?,
         found => found,
     };
-    let revision = revision.map_err(ApiError::from)?;
     let oldest_time_ms = view.earliest_time_ms().map_err(ApiError::from)?;
     Ok(MethodResponse::unlogged(ProstResponse(message!(
         pb::RevisionAtResponse {

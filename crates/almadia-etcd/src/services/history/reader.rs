@@ -230,7 +230,7 @@ impl ChangeReader {
         cursor: &Cursor,
         last: Revision,
         access: &ReadAccess<'_>,
-    ) -> Result<ChangePage, ApiError> {
+    ) -> Result<ChangePage, Status> {
         let request = &self.request;
         let mut query = ChangeQuery::new(request.key.clone(), request.range_end.clone(), cursor.next);
         (query.last, query.previous, query.bytes_max) = (last, request.previous, CHANGES_BYTES_MAX);
@@ -241,12 +241,13 @@ impl ChangeReader {
         let is_wanted = |key: &[u8]| self.selection.contains(key) && access.may_read(key);
         let mut page = if first <= source.compacted().min(self.retained_until) {
             query.last = last.min(self.retained_until);
-            view.read_retained_changes(&query, is_wanted)?
+            view.read_retained_changes(&query, is_wanted)
+                .map_err(super::retained_status)?
         } else if request.previous && first <= source.compacted() {
             // The compacted revision has lost its previous versions, and a client would take its keys for new ones.
-            return Err(ApiError::Compacted);
+            return Err(ApiError::Compacted.into());
         } else {
-            source.read_changes(&query, is_wanted)?
+            source.read_changes(&query, is_wanted).map_err(ApiError::from)?
         };
         if let revision @ 1.. = request.max_previous_revision {
             let is_old = |previous: &Record| previous.mod_revision().get() <= revision;

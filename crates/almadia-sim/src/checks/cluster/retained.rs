@@ -20,10 +20,10 @@ pub(super) fn check(view: &View, committed: &[Change]) -> Result<(), String> {
     while query.from.0 <= view.compacted() {
         let page = match view.read_retained_changes(&query, |_| true) {
             Ok(page) => page,
-            // A corrupt file must shorten the history that the member claims.
-            Err(almadia_store::Refusal::Compacted) if view.oldest_retained_revision() == Some(oldest) => {
+            Err(almadia_store::Refusal::Compacted) => {
                 return Err(format!("its retained history lacks revision {}", query.from.0));
             }
+            // An injected disk fault, which is reported and not mistaken for data.
             Err(_) => return Ok(()),
         };
         let changes = page.changes.iter();

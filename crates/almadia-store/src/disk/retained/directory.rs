@@ -26,9 +26,10 @@ pub(in crate::disk) struct HistoryDirectory {
     pub(super) incoming: Option<IncomingFile>,
     /// Consecutive failures to write.
     pub(super) failures: u32,
+    /// The end of the file that was verified last.
+    pub(super) scrubbed: Revision,
     /// Files that are no longer listed, and not yet removed.
     leftovers: Vec<HistoryFile>,
-    exists: bool,
 }
 
 /// A file that is being written. It is removed unless it has been renamed.
@@ -109,7 +110,7 @@ impl DiskStore {
             incoming: None,
             failures: 0,
             leftovers,
-            exists: false,
+            scrubbed: Revision(0),
         });
         Ok(())
     }
@@ -118,6 +119,9 @@ impl DiskStore {
     pub fn trim_retained_history(&mut self, view: &View, now_ms: u64) {
         let bytes_max = self.history_bytes_max(view);
         let Some(history) = &mut self.history else { return };
+        if !history.shared.state().damaged.is_empty() {
+            history.forget_missing_files();
+        }
         if history.adopt_epoch(view) {
             history.trim(bytes_max, expired_before_ms(view, now_ms));
         }
@@ -185,10 +189,9 @@ impl HistoryDirectory {
     /// Makes a synced file, or else an empty one, a durable part of the history.
     pub(super) fn add(&mut self, file: HistoryFile, content: Option<TemporaryFile>) -> Result<(), DiskError> {
         let disk = self.shared.disk.as_ref();
-        if !self.exists {
+        if self.shared.state().files.newest().is_none() {
             disk.create_dir(DIRECTORY)?;
             disk.sync_dir("")?;
-            self.exists = true;
         }
         // After an error, the file may or may not exist.
         self.leftovers.push(file);

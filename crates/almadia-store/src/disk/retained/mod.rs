@@ -8,6 +8,7 @@ mod copy;
 mod directory;
 mod file;
 mod read;
+mod scrub;
 mod write;
 
 pub use copy::{HistoryChunk, HistoryChunkRequest};

@@ -90,7 +90,7 @@ impl View {
     /// the compacted revision or earlier. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`Refusal::Compacted`] if this member has not retained the first revision; [`Refusal::Corrupt`] on a disk error.
+    /// [`Refusal::Compacted`] if this member has not retained the first revision; [`Refusal::Corrupt`] for an unreadable file.
     pub fn read_retained_changes(
         &self,
         query: &ChangeQuery,
@@ -190,11 +190,11 @@ impl RetainedHistory {
             return Refusal::Corrupt;
         }
         // The file may have expired during the read.
-        let removed = self.state().files.remove(file);
-        if removed.is_some() {
-            self.state().damaged.push(*file);
-            tracing::error!(%error, "found a corrupt file in the retained history; copying its changes from a peer. Check the disk for hardware errors");
+        if self.state().files.remove(file).is_none() {
+            return Refusal::Compacted;
         }
-        Refusal::Compacted
+        self.state().damaged.push(*file);
+        tracing::error!(%error, "found a corrupt file in the retained history; copying its changes from a peer. Check the disk for hardware errors");
+        Refusal::Corrupt
     }
 }

@@ -330,12 +330,25 @@ fn corrupt_byte_never_changes_a_result_or_spreads() {
         replica.disk.flip_bit(&name, offset, (offset % 8) as u8);
         joiner.files.discard_retained_history();
         joiner.copy_from(&replica);
-        assert!([intact.read(""), Err(Refusal::Compacted)].contains(&replica.read("")));
+        assert!([intact.read(""), Err(Refusal::Corrupt)].contains(&replica.read("")));
         for replica in [&mut replica, &mut joiner] {
             replica.copy_from(&intact);
             assert_eq!(replica.read(""), intact.read(""), "at offset {offset}");
         }
     }
+}
+
+#[test]
+fn scrub_turns_missing_and_corrupt_files_into_gaps() {
+    let mut replica = Replica::new();
+    (0..3).for_each(|_| replica.round(1));
+    let names = Vec::from_iter(replica.names().iter().map(|name| format!("retained/{name}")));
+    replica.disk.flip_bit(&names[0], 40, 0);
+    replica.files.scrub_retained_history();
+    assert_eq!(replica.oldest(), Some(2));
+    replica.disk.remove(&names[2]).unwrap();
+    replica.files.scrub_retained_history();
+    assert_eq!(replica.oldest(), None);
 }
 
 /// A forced new cluster may lack entries that the member had applied.
