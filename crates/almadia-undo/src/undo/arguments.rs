@@ -132,6 +132,7 @@ pub(super) struct CommonArguments {
 }
 
 impl CommonArguments {
+    /// Whether `--to-time` or `--to-revision` is given.
     pub fn has_point(&self) -> bool {
         self.point.to_time.is_some() || self.point.to_revision.is_some()
     }

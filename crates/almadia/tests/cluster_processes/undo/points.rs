@@ -1,4 +1,4 @@
-//! Checks the point that an undo chooses, and that commands say how far back they reach.
+//! Checks the point that an undo chooses, and the reach that commands report.
 
 use super::UndoFixture;
 use crate::deployment::{failed, succeeded};
