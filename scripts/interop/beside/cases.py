@@ -135,6 +135,9 @@ def compaction(stack: contextlib.ExitStack) -> None:
 def concurrent_compaction(stack: contextlib.ExitStack) -> None:
     site, key = Site(stack), "/registry/configmaps/shop/a"
     site.put(key, json.dumps({"metadata": {"uid": "1"}, "data": "saved"}))
+    # Each resource takes a request, which a compaction can precede.
+    for number in range(30):
+        site.put(f"/registry/example.com/kind{number}/shop/a", json.dumps({"metadata": {}}))
     site.run(f"etcdctl snapshot save saved.db; etcdctl del {key}")
     with ThreadPoolExecutor(1) as pool:
         undo = pool.submit(site.run, "almadia kube undo cm/a -n shop --from saved.db --settle 1s --yes", "1 restored")
