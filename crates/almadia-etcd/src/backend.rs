@@ -132,6 +132,11 @@ pub trait Backend:
         async { Err(LeaderRequestError::NoLeader) }
     }
 
+    /// Returns the time since this member was elected, or `None` if it is not the leader.
+    fn leadership_age(&self) -> Option<Duration> {
+        None
+    }
+
     /// Returns whether a graceful shutdown is in progress.
     fn is_stopping(&self) -> bool {
         false
@@ -303,6 +308,10 @@ impl Backend for Member {
 
     fn survey(&self) -> impl Future<Output = Result<ClusterStatus, LeaderRequestError>> + Send {
         Self::survey(self)
+    }
+
+    fn leadership_age(&self) -> Option<Duration> {
+        Self::leadership_age(self)
     }
 
     fn write_metrics(&self, writer: &mut MetricsWriter) {

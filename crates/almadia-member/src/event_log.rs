@@ -8,6 +8,7 @@ use almadia_command::{LogIndex, MemberId, Term};
 use almadia_consensus::{ClusterMember, RaftStatus, Role};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -102,6 +103,18 @@ impl EventLog {
 }
 
 impl Member {
+    /// Returns the time since this member won the election of the current term, if the event log still has that event.
+    pub fn leadership_age(&self) -> Option<Duration> {
+        let term = self.inner.consensus.raft_status().borrow().term;
+        let is_election =
+            |event: &&Event| event.term == term && event.what == MemberEvent::Became(Role::Leader);
+        let ring = self.inner.overview.event_log().ring();
+        ring.events
+            .iter()
+            .find(is_election)
+            .map(|event| event.at.elapsed())
+    }
+
     /// Records the start or end of a deliberate isolation in the event log and in status reports. This does not affect
     /// any connection.
     pub fn note_isolation(&self, what: Isolation) {

@@ -30,10 +30,13 @@ async fn get<B: Backend>(
     caller: Caller,
     _request: pb::MemberHealthRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MemberHealthResponse>>, Status> {
-    shared
-        .permit(&caller, Freshness::Local, RequiredPermission::User)
+    let view = shared
+        .authorize(&caller, Freshness::Local, RequiredPermission::User)
         .await?;
     let mut response = response(shared.backend.health());
+    response.member_id = shared.backend.identity().member.get();
+    response.is_migrating = view.is_importing();
+    response.leadership_age_ms = shared.backend.leadership_age(view.permit()).map(millis);
     if let Some(status) = shared.backend.cluster_version_status() {
         response.cluster_version = status.version.0;
         response.max_cluster_version = status.version_max.0;
@@ -43,7 +46,6 @@ async fn get<B: Backend>(
 }
 
 fn response(health: Health) -> pb::MemberHealthResponse {
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let texts = health
         .problem
         .map(|problem| (problem.name().to_owned(), problem.to_string()));
@@ -57,4 +59,8 @@ fn response(health: Health) -> pb::MemberHealthResponse {
     response.low_on_memory = health.low_on_memory;
     response.leader_priority = health.leader_priority;
     response
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

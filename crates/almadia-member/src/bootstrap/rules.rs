@@ -367,7 +367,7 @@ impl fmt::Display for WaitReason {
             Self::Admission { cluster, peer, says } => {
                 write!(
                     f,
-                    "{peer} belongs to cluster {cluster}, but this member does not; waiting to be added to that cluster"
+                    "this member has an empty data directory, and {peer} belongs to cluster {cluster}; waiting to be added to that cluster"
                 )?;
                 if says.is_empty() { Ok(()) } else { write!(f, ": {says}") }
             }

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 const LEADER_MAX: Duration = Duration::from_secs(2);
 
 /// The hint sent to a joining member if the cluster's membership is managed manually.
-const BY_HAND: &str = "run 'member add' with this member's peer URL; if another member had that URL, run 'member remove' for it first";
+pub(crate) const BY_HAND: &str = "run 'member add' with this member's peer URL; if another member had that URL, run 'member remove' for it first";
 
 impl Admission for Member {
     fn admit(&self, ask: MembershipQuery) -> AdmissionFuture<'_> {
@@ -37,6 +37,7 @@ impl Admission for Member {
             } else if self.is_unattended() {
                 timeout(LEADER_MAX, self.seek(ask)).await
             } else {
+                self.log_lost_data(&ask);
                 return AdmissionResult::Waits(BY_HAND.to_owned());
             };
             answered
@@ -46,6 +47,20 @@ impl Admission for Member {
 }
 
 impl Member {
+    /// Logs once that a listed member asks to join, which otherwise looks like a network fault.
+    fn log_lost_data(&self, ask: &MembershipQuery) {
+        let mut members = self.members().into_iter();
+        if let Some(listed) = members.find(|one| one.info.name == ask.name && one.id != ask.member)
+            && self.inner.overview.note_lost_data(listed.id)
+        {
+            tracing::warn!(
+                peer = listed.info.name,
+                peer_id = %listed.id,
+                "peer has started with an empty data directory; run 'almadia status --cluster' for the remedy"
+            );
+        }
+    }
+
     /// Returns true if the cluster was bootstrapped without this member and no log entry, committed or not, has claimed
     /// its ID. Such a member is a voter from the start.
     fn awaits(&self, id: MemberId) -> bool {

@@ -17,6 +17,7 @@ pub mod removal_check;
 pub(crate) mod request;
 mod rules;
 
+pub(crate) use admission::BY_HAND;
 pub use history::MembershipEvent;
 pub use request::ChangeRules;
 

@@ -17,7 +17,9 @@ pub use crate::released::overview::*;
 use crate::event_log::{EventLog, Isolation};
 use crate::leader::{LeaderResponse, LeaderResponseKind};
 use crate::member::{Inner, Member};
+use almadia_command::MemberId;
 use almadia_consensus::PeerNetwork;
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 #[doc(hidden)]
@@ -31,6 +33,8 @@ pub(crate) struct OverviewState {
     event_log: EventLog,
     /// The last reported set of peers from which this member is deliberately isolated.
     isolation: Mutex<Isolation>,
+    /// The members that were reported to have lost their data. It grows by at most one ID for each added member.
+    lost_data: Mutex<BTreeSet<MemberId>>,
     network: Arc<dyn PeerNetwork>,
     /// The random incarnation number of this process.
     drawn: u32,
@@ -42,6 +46,7 @@ impl OverviewState {
         Self {
             event_log: EventLog::default(),
             isolation: Mutex::new(Isolation::Over),
+            lost_data: Mutex::default(),
             network,
             drawn,
             figures: OnceLock::new(),
@@ -54,6 +59,14 @@ impl OverviewState {
 
     pub(crate) fn network(&self) -> Arc<dyn PeerNetwork> {
         self.network.clone()
+    }
+
+    /// Returns true the first time that it is called for a member.
+    pub(crate) fn note_lost_data(&self, member: MemberId) -> bool {
+        self.lost_data
+            .lock()
+            .expect("no panic while it is held")
+            .insert(member)
     }
 
     pub(crate) fn set_isolation(&self, now: &Isolation) {

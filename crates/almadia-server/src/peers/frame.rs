@@ -31,6 +31,9 @@ pub(super) enum FrameError {
         /// The maximum frame length.
         max: usize,
     },
+    /// The other side speaks the protocol of a client port.
+    #[error("{0}")]
+    WrongPort(&'static str),
     /// The checksum does not match.
     #[error("checksum mismatch in a frame of {len} bytes")]
     Checksum {
@@ -65,7 +68,7 @@ pub(super) fn put_header(buffer: &mut impl BufMut, frame: &[u8]) -> Result<(), F
 pub(super) async fn read_one(reader: &mut (impl AsyncRead + Unpin), max: usize) -> Result<Bytes, FrameError> {
     let mut header = [0; HEADER_BYTES];
     reader.read_exact(&mut header).await?;
-    let (len, checksum) = read_header(&header, max)?;
+    let (len, checksum) = read_header(&header, max).map_err(|error| wrong_port(header).unwrap_or(error))?;
     let mut bytes = vec![0; len];
     reader.read_exact(&mut bytes).await?;
     checked(bytes.into(), checksum)
@@ -123,6 +126,22 @@ fn read_header(mut header: &[u8], max: usize) -> Result<(usize, u32), FrameError
     Ok((len, checksum))
 }
 
+/// Recognizes HTTP in the first bytes of a connection.
+fn wrong_port(header: [u8; HEADER_BYTES]) -> Option<FrameError> {
+    match header.first_chunk()? {
+        // An HTTP/1 status line, or an HTTP/2 SETTINGS frame.
+        b"HTTP" | [0, 0, _, 4] => Some(FrameError::WrongPort(
+            "the address responds with HTTP, so it is a client port or belongs to another program; use the member's \
+             peer URL (--listen-peer-urls) in --initial-cluster and 'member add'",
+        )),
+        b"PRI " | b"GET " | b"HEAD" | b"POST" | b"PUT " => Some(FrameError::WrongPort(
+            "received an HTTP or gRPC request on the peer port; clients must use --listen-client-urls, and etcd \
+             cannot be a peer",
+        )),
+        _ => None,
+    }
+}
+
 fn checked(bytes: Bytes, checksum: u32) -> Result<Bytes, FrameError> {
     if crc32c::crc32c(&bytes) != checksum {
         return Err(FrameError::Checksum { len: bytes.len() });
@@ -170,6 +189,19 @@ mod tests {
     fn oversized_frame_is_rejected_before_allocation() {
         let (_, end) = read_all(b"\xff\xff\xff\xff....");
         assert!(matches!(end, Err(FrameError::TooLong { .. })));
+    }
+
+    #[tokio::test]
+    async fn http_is_reported_as_wrong_port() {
+        for (mut bytes, cause) in [
+            (&b"HTTP/1.1 400 Bad Request"[..], "it is a client port"),
+            (b"\0\0\x12\x04\0\0\0\0\0", "it is a client port"),
+            (b"PRI * HTTP/2.0", "request on the peer port"),
+            (b"SSH-2.0-", "exceeds the limit"),
+        ] {
+            let error = read_one(&mut bytes, 2048).await.unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+        }
     }
 
     /// The header declares 8 MiB, but only ten bytes follow.

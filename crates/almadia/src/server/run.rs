@@ -110,7 +110,7 @@ async fn serve(
         started,
         stop,
     } = starting;
-    let (addresses, others) = (addresses(&clients), others(&clients));
+    let (addresses, others) = (addresses(&clients), others(&clients) + &console(&clients, &edge));
     let (mut config, stopping) = (edge.clone(), stop.clone());
     config.sources.0.push(clients.metrics());
     let progress = state.clone();
@@ -188,6 +188,16 @@ fn others(clients: &ClientListener) -> String {
         .filter(|(_, entrance)| !clients.urls(*entrance).is_empty())
         .map(|(name, entrance)| format!(", {name} {}", clients.urls(entrance).join(",")))
         .collect()
+}
+
+/// Describes the web console's address for the readiness log message, if a browser can reach it.
+fn console(clients: &ClientListener, edge: &almadia_etcd::Config) -> String {
+    let urls = match clients.urls(ListenerKind::Http) {
+        urls if urls.is_empty() => clients.urls(ListenerKind::Clients),
+        urls => urls,
+    };
+    let url = urls.iter().find(|url| edge.console && url.starts_with("http"));
+    url.map_or_else(String::new, |url| format!(", console {url}/"))
 }
 
 /// Logs one line once the member can answer linearizable reads: it has a leader, and has applied all committed entries.
