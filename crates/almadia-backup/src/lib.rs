@@ -45,7 +45,8 @@ Examples:
   almadia backup verify s3://backups/almadia
   almadia backup restore s3://backups/almadia --data-dir new.almadia
   almadia backup restore s3://backups/almadia --data-dir new.almadia --to-time 2026-03-01T09:30:00Z
-  almadia backup restore s3://backups/almadia --etcd-snapshot for-etcdutl.db")]
+  almadia backup restore s3://backups/almadia --etcd-snapshot for-etcdutl.db
+  almadia backup restore /var/lib/almadia --etcd-snapshot for-etcdutl.db")]
 pub struct BackupArguments {
     #[command(subcommand)]
     command: Command,

@@ -2,15 +2,17 @@
 //!
 //! etcd stores its data in the subdirectory `member`, so its tools and runbooks check, remove and swap that path.
 //! Almadia keeps a marker file there, whose ID also appears in the name of a second file so that removal or replacement
-//! is detected (`docs/decisions/0018-the-member-file.md`). This crate never reads the log, the store or etcd's files.
+//! is detected (`docs/decisions/0018-the-member-file.md`). This crate never parses the log, the store or etcd's files.
 
 mod listing;
 pub mod rng;
 mod steps;
+mod stopped;
 #[cfg(test)]
 mod tests;
 mod wal_dir;
 
+pub use stopped::copy_stopped;
 pub use wal_dir::{WalDirectory, recorded_wal_dir};
 
 use crate::rng::OsRng;

@@ -27,7 +27,7 @@ pub(super) const DATA_NAMES: [&str; 8] = [
     "RETIRED",
 ];
 const DATA_PREFIXES: [&str; 4] = [IDENT_FILE, FOUNDING_FILE, MANIFEST_PREFIX, "FORCING-"];
-const MANIFEST_PREFIX: &str = "MANIFEST-";
+pub(super) const MANIFEST_PREFIX: &str = "MANIFEST-";
 
 /// The lock file of a [`almadia_disk::RealDisk`].
 pub(super) const LOCK: &str = "LOCK";

@@ -112,19 +112,46 @@ fn open_paired(data_dir: &Path, flag: Option<PathBuf>) -> Result<(RealDisk, WalP
         return Err(super::unusable(data_dir, cause));
     }
     let path = flag.unwrap_or_else(|| recorded.path.clone());
+    // Locking would create a missing directory, so the check comes first. Only the one under the lock is final.
+    check_pair(data_dir, &recorded, &path, "--wal-dir")?;
+    let disk = lock(&path)?;
+    let found = check_pair(data_dir, &recorded, &path, "--wal-dir")?;
+    Ok((disk, found.located(data_dir, path)))
+}
+
+/// Returns the directory that contains the `wal/` of a stopped member, without changing anything.
+pub(crate) fn locate_wal(data_dir: &Path, flag: Option<&Path>) -> Result<PathBuf, DiskError> {
+    if !data_dir.join(WAL).is_file() {
+        return Ok(data_dir.to_owned());
+    }
+    let recorded = WalPairing::read(&data_dir.join(WAL))?.ok_or_else(|| lost_pairing(data_dir, "corrupt"))?;
+    let path = flag.unwrap_or(&recorded.path);
+    check_pair(data_dir, &recorded, path, "--from-wal-dir").map(|_| path.to_owned())
+}
+
+/// Returns the pairing in the WAL directory `path` if it matches `recorded`. `flag` is the one that sets `path`.
+fn check_pair(
+    data_dir: &Path,
+    recorded: &WalPairing,
+    path: &Path,
+    flag: &str,
+) -> Result<WalPairing, DiskError> {
+    let last = recorded.path.display();
     let refuse = |cause: &str| {
-        let remedy = "Mount the member's WAL volume, or set --wal-dir to its location. If the WAL is lost, replace \
-                      the member; without a quorum, restore the cluster from a backup";
+        let remedy = format!(
+            "Mount the member's WAL volume, or set {flag} to its location. If the WAL is lost, replace \
+             the member; without a quorum, restore the cluster from a backup"
+        );
         unusable(
-            &path,
+            path,
             format!("{cause}. This member's WAL was last in {last}. {remedy}"),
         )
     };
-    let check = || match WalPairing::read(&path.join(OWNER))? {
-        None if !path.is_dir() || names_in(&path)?.is_empty() => Err(refuse("it is missing or empty")),
+    match WalPairing::read(&path.join(OWNER))? {
+        None if !path.is_dir() || names_in(path)?.is_empty() => Err(refuse("it is missing or empty")),
         None => Err(refuse(&format!("it has no valid {OWNER} file"))),
         Some(found) if found.id != recorded.id => Err(refuse("it belongs to another data directory")),
-        Some(found) if !found.shares_token_with(&recorded) => Err(refuse(
+        Some(found) if !found.shares_token_with(recorded) => Err(refuse(
             "either it or the data directory is an outdated copy (the configuration guide says how to accept one)",
         )),
         Some(_) if !path.join(WAL).is_dir() => Err(refuse(&format!("its subdirectory {WAL}/ is missing"))),
@@ -133,12 +160,7 @@ fn open_paired(data_dir: &Path, flag: Option<PathBuf>) -> Result<(RealDisk, WalP
             Err(refuse(&format!("its subdirectory {WAL}/ is empty")))
         }
         Some(found) => Ok(found),
-    };
-    // Locking would create a missing directory, so the check comes first. Only the one under the lock is final.
-    check()?;
-    let disk = lock(&path)?;
-    let found = check()?;
-    Ok((disk, found.located(data_dir, path)))
+    }
 }
 
 fn lost_pairing(data_dir: &Path, state: &str) -> DiskError {

@@ -46,7 +46,7 @@ const TOOLS: &[Row] = &[
     ("kube", ""),
     ("archive", "command disk store proto snapshot client"),
     ("undo", "store proto snapshot client kube archive"),
-    ("backup", "command disk metrics pacing store identity proto snapshot client archive undo"),
+    ("backup", "command disk metrics pacing wal store identity data-dir proto snapshot client archive undo"),
     ("testbed", "proto client"),
     ("cli", "client undo testbed"),
     ("bench", "net proto client testbed"),

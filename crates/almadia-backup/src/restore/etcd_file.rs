@@ -14,7 +14,7 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 
 /// Maximum size of the values that the store keeps in memory.
-const VALUES_BYTES_MAX: u64 = 8 << 20;
+pub(super) const VALUES_BYTES_MAX: u64 = 8 << 20;
 
 /// Creates the file at the absolute `path` atomically, readable only by its owner. `scratch` is on the same volume.
 pub(super) fn write(data_dir: &Path, scratch: &Path, path: &Path) -> Result<Report, CommandError> {
@@ -26,6 +26,11 @@ pub(super) fn write(data_dir: &Path, scratch: &Path, path: &Path) -> Result<Repo
     );
     let (_files, mut store) = opened.map_err(CommandError::failed)?;
     let view = store.publish();
+    if view.is_importing() {
+        return Err(CommandError::failed(
+            "the data is that of an unfinished migration, and may be incomplete; its source still has all data",
+        ));
+    }
     let save = || {
         let mut file = NamedTempFile::new_in(scratch)?;
         Export::measure(&view, &mut std::io::sink())?.save(&mut file)?;

@@ -4,10 +4,12 @@
 //! Restored IDs derive from the backup, so a member that restored again after losing its disk would vote under its old
 //! ID without its log.
 
+mod data_directory;
 mod destination;
 mod etcd_file;
 mod report;
 mod scratch;
+mod wal_replay;
 
 use std::fs;
 
@@ -50,9 +52,12 @@ pub(crate) struct BackupRestoreArguments {
     point: PointArguments,
     #[command(flatten)]
     identity: IdentityArguments,
-    /// Write a new snapshot file for `etcdutl snapshot restore` instead of a data directory.
+    /// Write a new snapshot file for `etcdutl snapshot restore` instead of a data directory. The source may then also be
+    /// the data directory of a stopped member, which is not changed.
     #[arg(long, value_name = "FILE", conflicts_with_all = MEMBER_FLAGS)]
     etcd_snapshot: Option<PathBuf>,
+    #[command(flatten)]
+    directory: data_directory::DataDirectoryArguments,
     /// For an init container: the members' metrics URL, with %d in place of the ordinal. Only the member with
     /// ordinal 0 restores, and only if no member has data.
     #[arg(long, value_name = "URL", requires = "cluster_size")]
@@ -129,6 +134,9 @@ async fn restore_place(
     arguments: &BackupRestoreArguments,
     path: &Path,
 ) -> Result<Report, CommandError> {
+    if data_directory::is_source(place, arguments).await? {
+        return data_directory::export(arguments, path).await;
+    }
     let scope = TimelineFilter {
         timeline: arguments.point.timeline,
         cluster_id: None,
