@@ -104,6 +104,19 @@ pub fn run_as(
     run_boxed(command, global, Box::new(login))
 }
 
+/// Runs `migrate --verify`, which [`ClientCommand`] cannot express, and returns its exit code.
+pub fn verify_migration(
+    arguments: &migrate::MigrateArguments,
+    global: &GlobalOptions,
+    login: LoginSource<'_>,
+) -> Result<u8, CommandError> {
+    Foreground::new()?.block_on(async {
+        let (output, cluster) = (global.print_as()?, Cluster::new(global)?.with_login(login()?));
+        let report = migrate::verify::run(arguments, &cluster, global).await?;
+        report.print(output).map(|()| report.exit_code)
+    })
+}
+
 fn run_boxed(command: &ClientCommand, global: &GlobalOptions, login: LoginSource<'_>) -> ExitCode {
     finish(Foreground::new().and_then(|foreground| foreground.block_on(execute(command, global, login))))
 }

@@ -6,4 +6,4 @@
 mod commands;
 pub mod usage_commands;
 
-pub use commands::{ClientCommand, run, run_as};
+pub use commands::{ClientCommand, run, run_as, verify_migration};

@@ -5,6 +5,7 @@
 
 use std::error::Error;
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -20,27 +21,25 @@ use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::watch_client::WatchClient;
 use almadia_proto::v3electionpb::election_client::ElectionClient;
 use almadia_proto::v3lockpb::lock_client::LockClient;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::metadata::MetadataValue;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use super::dial::{DialError, NO_RESPONSE, PendingConnection, innermost};
 use super::error::CommandError;
-use super::error_class::{ErrorClass, classify, refused, without_origin};
+use super::error_class::{ErrorClass, classify, is_damaged_member, refused, without_origin};
 use super::global::{Address, GlobalOptions};
 use super::login::{self, Connection, Login};
 use super::output::tell_line;
-use super::tls::{Dialer, Security, UnixTlsDialer, speaks_tls, told_later};
+use super::tls::{Security, told_later};
 
 #[doc(hidden)]
 pub use self::RetryPolicy as Repeat;
 
-/// Timeout for connecting to a member.
+/// Timeout for connecting to a member, and the time after which the next is tried while its handshake is pending.
 const CONNECT_MAX: Duration = Duration::from_millis(1000);
-/// Interval and timeout of the keepalive pings that detect a silently failed member during a call. etcd treats more
-/// than one ping in 5 s as abuse.
-const PROBE_INTERVAL: Duration = Duration::from_secs(10);
-const PROBE_ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Timeout for setting a password, which queues behind deliberately slow password hashing. etcdctl has no timeout.
 const PASSWORD_MAX: Duration = Duration::from_secs(60);
 /// An effectively infinite timeout, the longest that tokio supports.
@@ -216,49 +215,80 @@ impl Cluster {
         &self,
         repeat: RetryPolicy,
         patience: TimeoutPolicy,
-        mut call: F,
+        call: F,
     ) -> Result<Response<R>, CommandError>
     where
         F: FnMut(Connection) -> Done,
         Done: Future<Output = Result<Response<R>, Status>>,
     {
-        let mut deadline = Instant::now() + self.timeout;
+        let (call, (tx, overdue)) = (Mutex::new(call), oneshot::channel());
+        let attempt = |member, channel, limit| Box::pin(self.attempt(member, channel, repeat, limit, &call));
+        let in_turn = self.try_in_turn(repeat, patience, attempt, Some(tx));
+        // The slow member may be the only one that is running, or all may be equally slow.
+        let late = async { overdue.await.ok()?.await.ok() };
+        tokio::select! {
+            served = in_turn => served,
+            Some(response) = late => Ok(response),
+        }
+    }
+
+    /// Makes attempts until one is final. The first that exceeds its share of the time is passed on to `overdue`.
+    async fn try_in_turn<T, A: Future<Output = Result<T, AttemptFailure>>>(
+        &self,
+        repeat: RetryPolicy,
+        patience: TimeoutPolicy,
+        attempt: impl Fn(usize, Channel, Instant) -> Pin<Box<A>>,
+        mut overdue: Option<oneshot::Sender<Pin<Box<A>>>>,
+    ) -> Result<T, CommandError> {
+        let (mut deadline, count) = (Instant::now() + self.timeout, self.addresses.len());
         let answer_time = match repeat {
             RetryPolicy::Freely => Duration::ZERO,
             RetryPolicy::OnlyIfNotCarriedOut => self.timeout / ANSWER_SHARE,
         };
         let mut back_off = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
-        let mut renewed = false;
-        let mut unreachable = String::new();
-        let mut not_served = None;
+        let mut failures = CallFailures::default();
+        let mut pending: Vec<_> = self.addresses.iter().map(|_| None).collect();
         let mut report_at = self.reports_outages.then(|| Instant::now() + OUTAGE_REPORT_DELAY);
         let first = self.last.lock().expect("no panic holds it").0;
-        for attempt in 0.. {
-            let member = (first + attempt) % self.addresses.len();
-            match self.connect(member, deadline - answer_time).await {
-                Err(reason) => unreachable = format!("{}: {reason}", self.addresses[member].authority),
+        for turn in 0.. {
+            let member = (first + turn) % count;
+            let failure = match self
+                .connect(member, &mut pending[member], deadline - answer_time)
+                .await
+            {
+                Err(error) => AttemptFailure::Dial(error),
                 Ok(channel) => {
                     let asked_at = Instant::now();
-                    let limit = self.attempt_deadline(repeat, patience, deadline);
-                    match self.attempt(member, &channel, repeat, limit, &mut call).await {
-                        Ok(answer) => return Ok(answer),
-                        Err(AttemptFailure::Over(error)) => return Err(error),
-                        Err(AttemptFailure::TokenOutdated(error)) if renewed => return Err(error),
-                        Err(AttemptFailure::TokenOutdated(_)) => renewed = true,
-                        Err(AttemptFailure::Next(reason)) => not_served = Some(reason),
-                    }
+                    let mut running = attempt(member, channel, self.attempt_deadline(patience, deadline));
+                    let outcome =
+                        timeout_at(self.end_of_turn(repeat, patience, deadline), &mut running).await;
                     if patience != TimeoutPolicy::Timeout {
                         deadline += asked_at.elapsed();
                     }
+                    match outcome {
+                        Ok(Ok(response)) => return Ok(response),
+                        Ok(Err(failure)) => failure,
+                        Err(_) => {
+                            *self.last.lock().expect("no panic holds it") = (member, None);
+                            drop(overdue.take().map(|overdue| overdue.send(running)));
+                            AttemptFailure::Next(NO_RESPONSE.to_owned())
+                        }
+                    }
                 }
-            }
+            };
+            failures.record(&self.addresses[member].authority, failure)?;
             let begin_until = deadline - answer_time;
-            if member == (first + self.addresses.len() - 1) % self.addresses.len() {
+            if (turn + 1) % count == 0 {
+                if failures.damaged.is_some() {
+                    break;
+                }
                 let time_left = begin_until.saturating_duration_since(Instant::now());
                 if report_at.take_if(|at| *at <= Instant::now()).is_some() {
-                    let (reason, seconds) =
-                        (not_served.as_ref().unwrap_or(&unreachable), time_left.as_secs());
-                    tell_line(&format!("almadia: {reason}; retrying for up to {seconds} s"));
+                    let reason = failures.not_served.as_ref().unwrap_or(&failures.unreachable);
+                    tell_line(&format!(
+                        "almadia: {reason}; retrying for up to {} s",
+                        time_left.as_secs()
+                    ));
                 }
                 sleep(back_off.advance().min(time_left)).await;
             }
@@ -266,70 +296,69 @@ impl Cluster {
                 break;
             }
         }
-        Err(self.not_reached(not_served, unreachable))
-    }
-
-    fn not_reached(&self, not_served: Option<String>, unreachable: String) -> CommandError {
-        let endpoints = self.names();
-        match not_served {
-            Some(reason) => CommandError::NotServed { endpoints, reason },
-            None => CommandError::Unreachable {
-                endpoints,
-                reason: unreachable,
-            },
-        }
+        Err(failures.into_error(self.names()))
     }
 
     /// Makes one attempt on one member, logging in first if there are credentials but no token.
     async fn attempt<R, F, Done>(
         &self,
         member: usize,
-        channel: &Channel,
+        channel: Channel,
         repeat: RetryPolicy,
         limit: Instant,
-        call: &mut F,
+        call: &Mutex<F>,
     ) -> Result<Response<R>, AttemptFailure>
     where
         F: FnMut(Connection) -> Done,
         Done: Future<Output = Result<Response<R>, Status>>,
     {
-        let late = |_| Status::deadline_exceeded("timed out waiting for a response");
-        let logged_in = timeout_at(limit, login::connection(self.login.as_deref(), channel)).await;
+        let late = |_| Status::deadline_exceeded(NO_RESPONSE);
+        let logged_in = timeout_at(
+            limit,
+            login::connection_requiring_leader(self.login.as_deref(), &channel),
+        )
+        .await;
         let connection = match logged_in.map_err(late).flatten() {
             Ok(connection) => connection,
             // Only the login was sent, whatever its outcome.
-            Err(status) => return Err(self.failed(member, &status, RetryPolicy::Freely).await),
+            Err(status) => return Err(self.failed(member, &status, RetryPolicy::Freely)),
         };
-        match timeout_at(limit, call(connection)).await.map_err(late).flatten() {
+        let calling = call.lock().expect("no panic holds it")(connection);
+        match timeout_at(limit, calling).await.map_err(late).flatten() {
             Ok(answer) => {
-                *self.last.lock().expect("no panic holds it") = (member, Some(channel.clone()));
+                *self.last.lock().expect("no panic holds it") = (member, Some(channel));
                 Ok(answer)
             }
-            Err(status) => Err(self.failed(member, &status, repeat).await),
+            Err(status) => Err(self.failed(member, &status, repeat)),
         }
     }
 
-    async fn failed(&self, member: usize, status: &Status, repeat: RetryPolicy) -> AttemptFailure {
+    fn failed(&self, member: usize, status: &Status, repeat: RetryPolicy) -> AttemptFailure {
         *self.last.lock().expect("no panic holds it") = (member, None);
         let address = &self.addresses[member];
-        if let Some(error) = wrong_transport(address, status, repeat).await {
-            return AttemptFailure::Over(error);
+        // A channel that reconnects learns only during a call that its certificate is no longer accepted.
+        if let Some(reason) = status.source().and_then(|_| told_later(status, address)) {
+            return AttemptFailure::Dial(DialError::Misconfigured(reason));
         }
         let words = match status.source() {
             // Not the member's message, but the reason why the connection failed.
             Some(cause) => innermost(cause),
             None => without_origin(status.message()).to_owned(),
         };
-        let reason = format!("{}: {words}", address.authority);
         match (classify(status), repeat) {
             (ErrorClass::TokenOutdated, _) if self.forget_token() => {
                 AttemptFailure::TokenOutdated(refused(status))
             }
             (ErrorClass::NotCarriedOut, _) | (ErrorClass::Unknown, RetryPolicy::Freely) => {
-                AttemptFailure::Next(reason)
+                AttemptFailure::Next(words)
             }
             (ErrorClass::Unknown, RetryPolicy::OnlyIfNotCarriedOut) => {
+                let reason = format!("{}: {words}", address.authority);
                 AttemptFailure::Over(CommandError::Unknown { reason })
+            }
+            // Not for a write: it may have been applied before the member failed to read the previous value.
+            (ErrorClass::Refused, RetryPolicy::Freely) if is_damaged_member(status) => {
+                AttemptFailure::Damaged(refused(status))
             }
             (ErrorClass::Refused | ErrorClass::TokenOutdated, _) => AttemptFailure::Over(refused(status)),
         }
@@ -349,22 +378,35 @@ impl Cluster {
         }
     }
 
-    fn attempt_deadline(&self, repeat: RetryPolicy, patience: TimeoutPolicy, deadline: Instant) -> Instant {
+    fn attempt_deadline(&self, patience: TimeoutPolicy, deadline: Instant) -> Instant {
         let now = Instant::now();
-        let left = deadline.saturating_duration_since(now);
-        let attempt = match (patience, self.attempt_max, repeat) {
-            (TimeoutPolicy::Forever, _, _) => FOREVER,
-            (TimeoutPolicy::Password, _, _) => left.max(PASSWORD_MAX),
-            (_, Some(attempt_max), _) => left.min(attempt_max),
-            (_, None, RetryPolicy::Freely) if self.addresses.len() > 1 => left / 2,
-            (_, None, _) => left,
-        };
-        now + attempt
+        match (patience, self.attempt_max) {
+            (TimeoutPolicy::Forever, _) => now + FOREVER,
+            (TimeoutPolicy::Password, _) => deadline.max(now + PASSWORD_MAX),
+            (TimeoutPolicy::Timeout, Some(attempt_max)) => deadline.min(now + attempt_max.min(FOREVER)),
+            (TimeoutPolicy::Timeout, None) => deadline,
+        }
     }
 
-    /// Returns the cached connection to this member, or opens a new one. If connecting fails, the call was definitely
-    /// not executed.
-    async fn connect(&self, member: usize, deadline: Instant) -> Result<Channel, String> {
+    /// Returns when the next member is tried although this one has not responded. For a write, that is never.
+    fn end_of_turn(&self, repeat: RetryPolicy, patience: TimeoutPolicy, deadline: Instant) -> Instant {
+        let now = Instant::now();
+        match (repeat, patience, self.attempt_max, self.addresses.len()) {
+            (RetryPolicy::Freely, TimeoutPolicy::Timeout, None, 2..) => {
+                now + deadline.saturating_duration_since(now) / 2
+            }
+            _ => now + FOREVER,
+        }
+    }
+
+    /// Returns the cached connection to this member, or a new one. If its handshake is not complete in time, it stays in
+    /// `pending` for the member's next turn, so that a busy member is not mistaken for a failed one.
+    async fn connect(
+        &self,
+        member: usize,
+        pending: &mut Option<PendingConnection>,
+        deadline: Instant,
+    ) -> Result<Channel, DialError> {
         {
             let last = self.last.lock().expect("no panic holds it");
             if let (at, Some(channel)) = &*last
@@ -374,7 +416,23 @@ impl Cluster {
             }
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        connect(&self.addresses[member], left.min(CONNECT_MAX)).await
+        let address = &self.addresses[member];
+        let mut connection = match pending.take().filter(|connection| !connection.is_stale()) {
+            Some(connection) => connection,
+            None => PendingConnection::open(address, left.min(CONNECT_MAX))
+                .await
+                .map_err(DialError::Unreachable)?,
+        };
+        let limit = self
+            .attempt_max
+            .unwrap_or(CONNECT_MAX)
+            .min(CONNECT_MAX)
+            .min(left / 2);
+        let established = connection.established(address, limit).await;
+        if matches!(established, Err(DialError::Silent)) {
+            *pending = Some(connection);
+        }
+        established
     }
 
     /// Formats the addresses for an error message.
@@ -420,6 +478,10 @@ services!(
 
 /// The action to take after a failed attempt.
 enum AttemptFailure {
+    /// Nothing was sent.
+    Dial(DialError),
+    /// Try each of the other members once.
+    Damaged(CommandError),
     /// Try another member.
     Next(String),
     /// Log in again, at most once.
@@ -428,70 +490,65 @@ enum AttemptFailure {
     Over(CommandError),
 }
 
-/// Connects to one member within `limit`. The error describes the cause.
-pub async fn connect(address: &Address, limit: Duration) -> Result<Channel, String> {
-    let tls_socket = address.socket_path().filter(|_| address.is_tls);
-    // tonic does not know `unixs://`.
-    let url = tls_socket.map_or_else(|| address.url.clone(), |_| format!("https://{}", address.host()));
-    let endpoint = Endpoint::from_shared(url)
-        .map_err(|error| error.to_string())?
-        .connect_timeout(limit)
-        .http2_keep_alive_interval(PROBE_INTERVAL)
-        .keep_alive_timeout(PROBE_ANSWER_MAX)
-        .tcp_nodelay(true);
-    let connecting = async {
-        if !address.is_tls {
-            return endpoint.connect().await.map_err(|error| innermost(&error));
+/// The failed attempts of one call.
+#[derive(Default)]
+struct CallFailures {
+    unreachable: String,
+    not_served: Option<String>,
+    damaged: Option<CommandError>,
+    has_renewed_token: bool,
+}
+
+impl CallFailures {
+    /// Records a failure at an endpoint, and returns it if it ends the call.
+    fn record(&mut self, endpoint: &str, failure: AttemptFailure) -> Result<(), CommandError> {
+        let named = |reason: &str| format!("{endpoint}: {reason}");
+        match failure {
+            AttemptFailure::Over(error) => return Err(error),
+            AttemptFailure::TokenOutdated(error) if self.has_renewed_token => return Err(error),
+            AttemptFailure::TokenOutdated(_) => self.has_renewed_token = true,
+            AttemptFailure::Damaged(error) => self.damaged = Some(error),
+            AttemptFailure::Next(reason) | AttemptFailure::Dial(DialError::Starting(reason)) => {
+                self.not_served = Some(named(&reason))
+            }
+            // The last turns are very short, and any earlier reason says more.
+            AttemptFailure::Dial(DialError::Silent) if self.unreachable.starts_with(&named("")) => {}
+            AttemptFailure::Dial(DialError::Silent) => {
+                self.not_served.get_or_insert_with(|| named(NO_RESPONSE));
+            }
+            AttemptFailure::Dial(DialError::Unreachable(reason)) => self.unreachable = named(&reason),
+            AttemptFailure::Dial(DialError::Misconfigured(reason)) => {
+                return Err(CommandError::Unreachable {
+                    endpoints: endpoint.to_owned(),
+                    reason,
+                });
+            }
         }
-        if let Some(path) = tls_socket {
-            let dialer = UnixTlsDialer::new(path, address).map_err(|error| error.to_string())?;
-            let connected = endpoint.connect_with_connector(dialer).await;
-            return connected.map_err(|error| innermost(&error));
+        Ok(())
+    }
+
+    fn into_error(self, endpoints: String) -> CommandError {
+        match (self.damaged, self.not_served) {
+            (Some(error), _) => error,
+            (None, Some(reason)) => CommandError::NotServed { endpoints, reason },
+            (None, None) => CommandError::Unreachable {
+                endpoints,
+                reason: self.unreachable,
+            },
         }
-        let dialer = Dialer::new(address).map_err(|error| error.to_string())?;
-        let connected = endpoint.connect_with_connector(dialer).await;
-        connected.map_err(|error| innermost(&error))
-    };
-    match tokio::time::timeout(limit, connecting).await {
-        Ok(Ok(channel)) => Ok(channel),
-        Ok(Err(reason)) => Err(reason),
-        Err(_) => Err("timed out while connecting".to_owned()),
     }
 }
 
-/// Detects the two common TLS misconfigurations that only surface during a call. The call was not executed, and retries
-/// cannot succeed.
-async fn wrong_transport(address: &Address, status: &Status, repeat: RetryPolicy) -> Option<CommandError> {
-    if classify(status) != ErrorClass::Unknown {
-        return None;
-    }
-    let reason = if address.is_tls {
-        match told_later(status, address) {
-            // A failure on another connection does not prove that a write on this one was not applied.
-            None if status.source().is_some() && matches!(repeat, RetryPolicy::Freely) => {
-                crate::tls::rejection(address).await?
-            }
-            told => told?,
-        }
-    } else if speaks_tls(address).await {
-        let url = address.socket_path().map_or("an https://", |_| "a unixs://");
-        format!("the endpoint requires TLS; use {url} URL and specify the cluster's CA with --cacert")
-    } else {
-        return None;
-    };
-    Some(CommandError::Unreachable {
-        endpoints: address.authority.clone(),
-        reason,
-    })
+/// Connects to one member within `limit`, without waiting for its handshake. The error describes the cause.
+pub async fn connect(address: &Address, limit: Duration) -> Result<Channel, String> {
+    Ok(PendingConnection::open(address, limit).await?.channel)
 }
 
 /// Builds a request that requires a leader, so that a leaderless member rejects it immediately and the client fails
 /// over. It also requests the log position of a write.
 pub fn request<T>(message: T) -> Request<T> {
     let mut request = patient_request(message);
-    request
-        .metadata_mut()
-        .insert("hasleader", MetadataValue::from_static("true"));
+    login::require_leader(&mut request);
     request
 }
 
@@ -505,11 +562,5 @@ pub fn patient_request<T>(message: T) -> Request<T> {
     request
 }
 
-/// Returns the root cause, such as "connection refused" instead of "transport error".
-fn innermost(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(next) = cause.source() {
-        cause = next;
-    }
-    cause.to_string()
-}
+#[cfg(test)]
+mod tests;

@@ -4,6 +4,7 @@
 
 use std::error::Error;
 
+use almadia_identity::NOT_YET;
 use tonic::{Code, ConnectError, Status};
 
 use super::error::CommandError;
@@ -76,7 +77,7 @@ pub fn classify(status: &Status) -> ErrorClass {
     if message == "election: no leader" {
         return ErrorClass::Refused;
     }
-    if NOT_NOW.iter().any(|text| message.ends_with(text)) {
+    if message.starts_with(NOT_YET) || NOT_NOW.iter().any(|text| message.ends_with(text)) {
         return ErrorClass::NotCarriedOut;
     }
     // When the connection is the source of a status, no member sent it.
@@ -108,6 +109,11 @@ fn was_never_begun(status: &Status) -> bool {
         cause = error.source();
     }
     false
+}
+
+/// Returns true if the member rejects requests because its own data is damaged, so another member may serve them.
+pub(crate) fn is_damaged_member(status: &Status) -> bool {
+    status.message().ends_with("corrupt cluster")
 }
 
 /// Returns true for a definitive rejection, which every member would return.
@@ -153,6 +159,7 @@ mod tests {
                 "etcdserver: request timed out",
                 ErrorClass::Unknown,
             ),
+            (Code::Unavailable, NOT_YET, ErrorClass::NotCarriedOut),
             (Code::Unknown, "transport error", ErrorClass::Unknown),
             (Code::Unknown, "election: no leader", ErrorClass::Refused),
             (

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tonic::{Code, Response, Status};
 
-use super::cluster::{Cluster, connect};
+use super::cluster::Cluster;
+use super::dial::{NO_RESPONSE, when_serving};
 use super::dialect::is_called_etcdctl;
 use super::error::CommandError;
 use super::error_class::{is_refusal, without_origin};
@@ -68,8 +69,7 @@ where
         let (question, login) = (question.clone(), login.clone());
         asking.spawn(async move {
             let began = Instant::now();
-            let asked = tokio::time::timeout(timeout, ask_one(&address, timeout, login, question)).await;
-            let asked = asked.unwrap_or_else(|_| Err((None, "timed out waiting for a response".to_owned())));
+            let asked = ask_one(&address, timeout, login, question).await;
             let asked = EndpointResponse {
                 address,
                 refusal: asked.as_ref().err().and_then(|(code, _)| *code),
@@ -112,14 +112,18 @@ where
         let is_refusal = is_refusal(&status).then_some(status.code());
         (is_refusal, without_origin(status.message()).to_owned())
     };
-    let channel = connect(address, timeout).await.map_err(|reason| (None, reason))?;
-    let connection = login::connection(login.as_deref(), &channel)
+    let began = Instant::now();
+    let channel = when_serving(address, timeout)
         .await
-        .map_err(refused)?;
-    question(connection)
-        .await
-        .map(Response::into_inner)
-        .map_err(refused)
+        .map_err(|reason| (None, reason))?;
+    let asking = async move {
+        let connection = login::connection(login.as_deref(), &channel).await?;
+        question(connection).await
+    };
+    match tokio::time::timeout(timeout.saturating_sub(began.elapsed()), asking).await {
+        Ok(response) => response.map(Response::into_inner).map_err(refused),
+        Err(_) => Err((None, NO_RESPONSE.to_owned())),
+    }
 }
 
 impl<T> EndpointResponse<T> {
@@ -150,6 +154,12 @@ impl<T> EndpointResponse<T> {
             "Failed to get the {wanted} of endpoint {endpoint} ({reason})"
         ))
     }
+}
+
+/// Returns the addresses that have responded, in order.
+pub(crate) fn responders<T>(asked: &[EndpointResponse<T>]) -> Vec<Address> {
+    let responded = asked.iter().filter(|asked| asked.answer.is_ok());
+    responded.map(|asked| asked.address.clone()).collect()
 }
 
 /// Like [`somebody`], but never fails when invoked as `etcdctl`, which reports each endpoint even if none responded.

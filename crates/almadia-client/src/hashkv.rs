@@ -2,22 +2,26 @@
 
 use std::collections::BTreeSet;
 
+use almadia_proto::almadia_v1::ClusterRequest;
+use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 use serde_json::{Value, json};
+use tonic::Code;
 
 use super::cluster::{Cluster, patient_request};
 use super::error::{CommandError, EXIT_FAILED, EXIT_OK};
 use super::etcdctl::PrintableResponse;
 use super::fan_out::{self, EndpointResponse, FanOutArguments};
-use super::global::Output;
+use super::global::{Address, Output};
 use super::output::{Report, table};
 
 /// The arguments of `almadia hashkv`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Members with the same history have the same hash. Two hashes are compared only if they cover the same revisions, so
-specify --rev if clients are writing. Exits with code 1 if two hashes differ or a member does not respond.
+specify --rev if clients are writing. Exits with code 1 if two hashes differ or a member does not respond. The
+hashes of etcd and Almadia cannot be compared, which also gives code 1; use 'almadia migrate --verify'.
 
 Examples:
   almadia hashkv --cluster
@@ -47,7 +51,13 @@ pub async fn run(
     .await;
     fan_out::somebody_unless_etcdctl(&asked)?;
     let answer = PrintableResponse::Hashes(asked.iter().filter_map(EndpointResponse::shown).collect());
-    let mut report = render(&asked, revision).answering(answer);
+    let is_compared = !matches!(output, Output::Etcdctl(_)) && asked.len() > 1;
+    let etcd = if is_compared {
+        etcd_endpoints(&asked, cluster).await
+    } else {
+        Vec::new()
+    };
+    let mut report = render(&asked, revision, &etcd).answering(answer);
     let complaints = asked.iter().filter_map(|asked| asked.complaint("hash"));
     report.complaints.extend(complaints);
     // etcdctl leaves the comparison to its users.
@@ -60,6 +70,24 @@ pub async fn run(
     Ok(report)
 }
 
+/// Returns the endpoints that run etcd, whose hash function differs. The members of one cluster run the same program.
+async fn etcd_endpoints(asked: &[EndpointResponse<HashKvResponse>], cluster: &Cluster) -> Vec<Address> {
+    let clusters = asked
+        .iter()
+        .filter_map(|asked| Some(asked.answer.as_ref().ok()?.header.as_ref()?.cluster_id));
+    if BTreeSet::from_iter(clusters).len() < 2 {
+        return Vec::new();
+    }
+    let probed = fan_out::ask_as(cluster, fan_out::responders(asked), |channel| async move {
+        AdminClient::new(channel).cluster(ClusterRequest {}).await
+    });
+    let etcd = probed
+        .await
+        .into_iter()
+        .filter(|probed| probed.refusal == Some(Code::Unimplemented));
+    etcd.map(|probed| probed.address).collect()
+}
+
 /// Returns the last revision that a hash covers. It is inferred for members before 3.6, which do not report it.
 fn reaches(answer: &HashKvResponse, asked_for: i64) -> i64 {
     let current = answer.header.as_ref().map_or(0, |header| header.revision);
@@ -69,7 +97,7 @@ fn reaches(answer: &HashKvResponse, asked_for: i64) -> i64 {
         .unwrap_or_default()
 }
 
-fn render(asked: &[EndpointResponse<HashKvResponse>], asked_for: i64) -> Report {
+fn render(asked: &[EndpointResponse<HashKvResponse>], asked_for: i64, etcd: &[Address]) -> Report {
     let row = |asked: &EndpointResponse<HashKvResponse>| {
         let mut row = vec![asked.address.authority.clone()];
         match &asked.answer {
@@ -94,29 +122,44 @@ fn render(asked: &[EndpointResponse<HashKvResponse>], asked_for: i64) -> Report 
     };
     let rows: Vec<Vec<String>> = asked.iter().map(row).collect();
     let members: Vec<Value> = asked.iter().map(json).collect();
-    let (is_different, is_comparable) = compare(asked, asked_for);
+    let (is_different, is_comparable) = compare(asked, asked_for, etcd);
+    let is_mixed = (1..fan_out::responders(asked).len()).contains(&etcd.len());
     let mut text = table(&["ENDPOINT", "HASH", "REVISION", "COMPACTED", "ERROR"], &rows);
     if is_different {
         text.push_str("DIFFERENT\n");
+    } else if is_mixed {
+        text.push_str(
+            "NOT COMPARABLE: etcd and Almadia compute different hashes; use 'almadia migrate --verify'\n",
+        );
     } else if is_comparable {
         text.push_str("SAME\n");
     }
-    let mut report = Report::new(text, json!({ "members": members, "different": is_different }));
-    if is_different || asked.iter().any(|asked| asked.answer.is_err()) {
+    let mut report = Report::new(
+        text,
+        json!({ "members": members, "different": is_different, "comparable": is_comparable }),
+    );
+    if is_different || is_mixed || asked.iter().any(|asked| asked.answer.is_err()) {
         report.exit_code = EXIT_FAILED;
     }
     report
 }
 
 /// Whether two hashes over the same history differ, and whether all (at least two) cover the same history.
-fn compare(asked: &[EndpointResponse<HashKvResponse>], asked_for: i64) -> (bool, bool) {
-    let answers: Vec<&HashKvResponse> = asked
-        .iter()
-        .filter_map(|asked| asked.answer.as_ref().ok())
-        .collect();
-    let over = |answer: &HashKvResponse| (reaches(answer, asked_for), answer.compact_revision);
-    let ranges: BTreeSet<_> = answers.iter().map(|answer| over(answer)).collect();
-    let hashes: BTreeSet<_> = answers.iter().map(|answer| (over(answer), answer.hash)).collect();
+fn compare(asked: &[EndpointResponse<HashKvResponse>], asked_for: i64, etcd: &[Address]) -> (bool, bool) {
+    let scoped = |asked: &EndpointResponse<HashKvResponse>| {
+        let answer = asked.answer.as_ref().ok()?;
+        Some((
+            (
+                reaches(answer, asked_for),
+                answer.compact_revision,
+                etcd.contains(&asked.address),
+            ),
+            answer.hash,
+        ))
+    };
+    let answers: Vec<_> = asked.iter().filter_map(scoped).collect();
+    let ranges: BTreeSet<_> = answers.iter().map(|(range, _)| range).collect();
+    let hashes: BTreeSet<_> = answers.iter().collect();
     (
         hashes.len() > ranges.len(),
         answers.len() > 1 && ranges.len() == 1,
@@ -144,7 +187,7 @@ mod tests {
                 took: Duration::ZERO,
             })
             .collect();
-        let report = render(&asked, 0);
+        let report = render(&asked, 0, &[]);
         let text = String::from_utf8(report.text).expect("UTF-8");
         let last = text.lines().last().unwrap_or_default().to_owned();
         (last, report.exit_code)

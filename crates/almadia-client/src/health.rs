@@ -2,14 +2,16 @@
 //!
 //! Like etcdctl, the command sends each member a linearizable read, which requires a quorum. It writes nothing.
 
+use std::time::Duration;
+
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{AlarmMember, RangeRequest, RangeResponse};
 use serde_json::{Value, json};
 use tonic::{Response, Status};
 
-use super::alarm;
 use super::cluster::{Cluster, patient_request};
 use super::defrag::took;
+use super::diagnosis::rules::ClusterFacts;
 use super::dialect::is_called_etcdctl;
 use super::error::{CommandError, EXIT_FAILED, EXIT_OK};
 use super::etcdctl::{EtcdctlFormat, Health, Kind, PrintableResponse};
@@ -17,16 +19,21 @@ use super::fan_out::{self, EndpointResponse, FanOutArguments};
 use super::global::Output;
 use super::login::Connection;
 use super::output::{Report, table};
+use super::{alarm, diagnosis, members, status_cluster};
 
 /// The key that the health check reads. It need not exist.
 const KEY: &str = "health";
+
+/// Timeout of each step of gathering facts for warnings. Facts that are late are left out, so that probes do not wait.
+const FACTS_MAX: Duration = Duration::from_millis(500);
 
 /// The arguments of `almadia health`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Sends a linearizable read to each endpoint, which succeeds only with a quorum, and checks for alarms. The command
 does not write; use 'almadia check' to test writes. Exits with code 1 if an endpoint is unhealthy or an alarm is
-active, and with code 3 if no endpoint responds.
+active, and with code 3 if no endpoint responds. The warnings of 'almadia status', such as a slow disk, are
+printed too, and do not change the exit code.
 
 Examples:
   almadia health                              only --endpoints; suitable for a probe
@@ -53,6 +60,9 @@ pub async fn run_as(
     fan_out::somebody_unless_etcdctl(&asked)?;
     let alarms = alarms(&mut asked, cluster).await?;
     let mut report = render(&asked, &alarms);
+    if !matches!(output, Output::Etcdctl(_)) {
+        diagnosis::add(&mut report, &facts(&asked, cluster).await);
+    }
     let mut healths = healths(&asked, &alarms);
     if matches!(
         output,
@@ -68,6 +78,17 @@ pub async fn run_as(
         report.complaints.push("Error: unhealthy cluster".to_owned());
     }
     Ok(report.answering(PrintableResponse::Healths(healths)))
+}
+
+/// Gathers the facts for warnings. The probe of one member asks nothing about the others.
+async fn facts(asked: &[EndpointResponse<RangeResponse>], cluster: &Cluster) -> ClusterFacts {
+    let (serving, mut listed, mut leader_view) = (fan_out::responders(asked), Vec::new(), None);
+    if asked.len() > 1 && !serving.is_empty() {
+        let serving = cluster.at(serving).with_attempt_max(FACTS_MAX, FACTS_MAX);
+        let (list, view) = tokio::join!(members::list(&serving, false), status_cluster::ask(&serving));
+        (listed, leader_view) = (list.unwrap_or_default(), view);
+    }
+    diagnosis::gather(cluster, asked, &listed, leader_view, FACTS_MAX).await
 }
 
 async fn read_key(connection: Connection) -> Result<Response<RangeResponse>, Status> {
@@ -171,7 +192,6 @@ fn render(asked: &[EndpointResponse<RangeResponse>], alarms: &[AlarmMember]) -> 
 mod tests {
     use super::*;
     use crate::global::address;
-    use std::time::Duration;
 
     #[test]
     fn formats_health_report() {

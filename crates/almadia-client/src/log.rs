@@ -12,7 +12,8 @@ use almadia_proto::etcdserverpb::Member;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::cluster::{Cluster, RetryPolicy, Service, connect};
+use super::cluster::{Cluster, RetryPolicy, Service};
+use super::dial::when_serving;
 use super::error::{CommandError, EXIT_FAILED};
 use super::global::Address;
 use super::log_compare::{EntrySummary, MemberLog, Verdict, compare};
@@ -125,7 +126,7 @@ async fn whole_log(
         ..MemberLog::default()
     };
     let connected = async {
-        let channel = connect(address, timeout).await?;
+        let channel = when_serving(address, timeout).await?;
         let logged_in = tokio::time::timeout(timeout, login::connection(login, &channel)).await;
         let logged_in = logged_in.map_err(|_| "timed out waiting for a response".to_owned())?;
         logged_in.map_err(|status| status.message().to_owned())

@@ -169,6 +169,11 @@ impl Login {
         }
     }
 
+    /// Whether the next call must log in first.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.given.is_none() && self.token.lock().expect("no panic holds it").is_none()
+    }
+
     /// Makes the next call log in again.
     pub fn forget(&self) {
         *self.token.lock().expect("no panic holds it") = None;
@@ -180,7 +185,7 @@ impl Login {
         token.0?.to_str().ok().map(str::to_owned)
     }
 
-    async fn token(&self, channel: &Channel) -> Result<TokenInterceptor, Status> {
+    async fn token(&self, channel: &Channel, requires_leader: bool) -> Result<TokenInterceptor, Status> {
         let known = self.token.lock().expect("no panic holds it").clone();
         if let Some(token) = known.or_else(|| self.given.clone()) {
             return Ok(token);
@@ -189,6 +194,10 @@ impl Login {
             name: self.user.clone(),
             password: self.password.clone(),
         };
+        let mut message = Request::new(message);
+        if requires_leader {
+            require_leader(&mut message);
+        }
         let token = match AuthClient::new(channel.clone()).authenticate(message).await {
             Ok(answer) => TokenInterceptor::of(&answer.into_inner().token)
                 .ok_or_else(|| Status::data_loss("the server returned an invalid auth token"))?,
@@ -224,8 +233,31 @@ pub(crate) fn piped_line() -> Result<Option<String>, CommandError> {
 
 /// Wraps the channel to send the auth token, logging in first if necessary.
 pub async fn connection(login: Option<&Login>, channel: &Channel) -> Result<Connection, Status> {
+    authenticated(login, channel, false).await
+}
+
+/// Like [`connection`], but a member without a leader rejects the login at once, so that the caller can try another.
+pub(crate) async fn connection_requiring_leader(
+    login: Option<&Login>,
+    channel: &Channel,
+) -> Result<Connection, Status> {
+    authenticated(login, channel, true).await
+}
+
+/// Makes a member without a leader reject the request instead of waiting for one.
+pub(crate) fn require_leader<T>(request: &mut Request<T>) {
+    request
+        .metadata_mut()
+        .insert("hasleader", MetadataValue::from_static("true"));
+}
+
+async fn authenticated(
+    login: Option<&Login>,
+    channel: &Channel,
+    requires_leader: bool,
+) -> Result<Connection, Status> {
     let token = match login {
-        Some(login) => login.token(channel).await?,
+        Some(login) => login.token(channel, requires_leader).await?,
         None => TokenInterceptor::default(),
     };
     Ok(InterceptedService::new(channel.clone(), token))

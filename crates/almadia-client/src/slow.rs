@@ -2,6 +2,8 @@
 //!
 //! Non-Almadia servers lack this RPC and are skipped, as are members that deny permission.
 
+use std::time::UNIX_EPOCH;
+
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::{SlowRequest, SlowResponse};
 use serde_json::{Value, json};
@@ -10,6 +12,7 @@ use super::cluster::Cluster;
 use super::fan_out;
 use super::global::Address;
 use super::output::Report;
+use super::text::ago;
 
 /// Queries these members and appends their results to the report.
 pub async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>) {
@@ -19,7 +22,8 @@ pub async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>
     for asked in asked.await {
         let Ok(answer) = asked.answer else { continue };
         let endpoint = &asked.address.authority;
-        if let Some(line) = line(endpoint, &answer) {
+        let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        if let Some(line) = line(endpoint, &answer, now_ms) {
             report.text.extend_from_slice(line.as_bytes());
         }
         if let Some(members) = report.json["members"].as_array_mut()
@@ -31,7 +35,7 @@ pub async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>
 }
 
 /// Formats a member's slow requests, or returns `None` if there were none.
-fn line(endpoint: &str, answer: &SlowResponse) -> Option<String> {
+fn line(endpoint: &str, answer: &SlowResponse, now_ms: u64) -> Option<String> {
     let total: u64 = answer.counts.iter().map(|count| count.count).sum();
     let most = answer.counts.iter().max_by_key(|count| count.count)?;
     if total == 0 {
@@ -45,8 +49,9 @@ fn line(endpoint: &str, answer: &SlowResponse) -> Option<String> {
             .map(|part| format!("{} {} ms", part.part, part.micros / 1000))
             .collect();
         format!(
-            "; the most recent ({}) took {ms} ms: {}",
+            "; the most recent ({}, {}) took {ms} ms: {}",
             last.method,
+            ago(now_ms.saturating_sub(last.ended_unix_ms)),
             parts.join(", ")
         )
     });
@@ -122,11 +127,11 @@ mod tests {
             }],
         };
         let expected = "h:1: 7 slow requests since startup, mostly because a majority was slow (5 of them); the most recent \
-            (etcdserverpb.KV/Put) took 362 ms: quorum 340 ms\n";
-        assert_eq!(line("h:1", &answer).as_deref(), Some(expected));
+            (etcdserverpb.KV/Put, 3 min ago) took 362 ms: quorum 340 ms\n";
+        assert_eq!(line("h:1", &answer, 200_000).as_deref(), Some(expected));
         assert_eq!(as_json(&answer)["counts"]["quorum"], 5);
         assert_eq!(as_json(&answer)["recent"][0]["parts_micros"]["quorum"], 340_000);
         answer.counts.iter_mut().for_each(|count| count.count = 0);
-        assert_eq!(line("h:1", &answer), None);
+        assert_eq!(line("h:1", &answer, 0), None);
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use almadia_identity::NOT_YET;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -23,7 +23,13 @@ const ANSWER_BYTES_MAX: u64 = 16 * 1024;
 /// member can respond to other requests.
 pub async fn why(address: &Address) -> Option<String> {
     sleep(SILENCE).await;
-    let stream = TcpStream::connect(&address.authority).await.ok()?;
+    match address.socket_path() {
+        Some(path) => probe(UnixStream::connect(path).await.ok()?, address).await,
+        None => probe(TcpStream::connect(&address.authority).await.ok()?, address).await,
+    }
+}
+
+async fn probe(stream: impl AsyncRead + AsyncWrite + Unpin, address: &Address) -> Option<String> {
     let answer = if address.is_tls {
         let connector = address.security.connector().ok()?;
         let stream = connector.connect(address.host(), stream, &[b"http/1.1"]).await;
@@ -46,7 +52,9 @@ pub async fn none_serves(addresses: Vec<Address>) {
 }
 
 async fn ask<IO: AsyncRead + AsyncWrite + Unpin>(mut stream: IO, address: &Address) -> io::Result<String> {
-    let host = &address.authority;
+    let host = address
+        .socket_path()
+        .map_or(address.authority.as_str(), |_| address.host());
     let request = format!("GET /readyz HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut answer = Vec::new();

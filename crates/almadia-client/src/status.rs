@@ -10,17 +10,22 @@ use almadia_proto::etcdserverpb::{Member, StatusRequest, StatusResponse};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::diagnosis;
 use super::error::{CommandError, EXIT_FAILED};
 use super::etcdctl::PrintableResponse;
 use super::fan_out::{self, EndpointResponse, FanOutArguments};
 use super::global::Address;
 use super::login::Login;
 use super::members;
-use super::output::{Report, size, table};
+use super::output::{Report, size, tell_line};
 use super::slow;
 use super::startup_probe;
 use super::status_cluster;
 use super::status_health;
+use super::status_table;
+
+const LOGIN_FAILED: &str = "the member is running, but no login has succeeded; a password login needs a quorum, unlike \
+                            a client certificate";
 
 /// The status response from one endpoint.
 pub type MemberStatus = EndpointResponse<StatusResponse>;
@@ -31,6 +36,9 @@ pub type MemberStatus = EndpointResponse<StatusResponse>;
 Each member reports its own view of the cluster. The ERRORS column shows problems such as a stalled or full disk,
 and what a member that has not joined a cluster is waiting for. Use 'almadia health' to check whether a member can
 serve requests. Exits with code 1 if a member does not respond, and with code 3 if none does.
+
+Warnings below the table report a slow disk, an empty data directory, a running migration, and a quorum that cannot
+bear another failure. A narrow terminal shows fewer columns; a pipe or a file receives all.
 
 Examples:
   almadia status --cluster                    all members, through any endpoint
@@ -49,37 +57,58 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
         listed = members::list(cluster, false) => Some(listed),
         () = startup_probe::none_serves(given.clone()) => None,
     };
-    let members = match listed {
-        Some(Err(error)) if arguments.each.cluster => return Err(error),
-        Some(Ok(members)) => members,
-        Some(Err(_)) | None => Vec::new(),
+    // Without a login, the members at least reveal which of them are running.
+    let is_locked_out = matches!(listed, Some(Err(CommandError::NotServed { .. })))
+        && cluster.login().is_some_and(|login| login.is_pending());
+    let anonymous = cluster.again().with_login(None);
+    let cluster = if is_locked_out { &anonymous } else { cluster };
+    let (members, unlisted) = match listed {
+        Some(Ok(members)) => (members, None),
+        Some(Err(error @ CommandError::Refused { .. })) if arguments.each.cluster => return Err(error),
+        Some(Err(error)) => (Vec::new(), arguments.each.cluster.then_some(error)),
+        None => (Vec::new(), None),
     };
     let addresses = if arguments.each.cluster && !members.is_empty() {
         members::client_addresses(&members, cluster.security())
     } else {
         given
     };
-    let statuses = ask_or_hear(addresses, cluster).await;
+    let mut statuses = ask_or_hear(addresses, cluster).await;
+    for status in statuses
+        .iter_mut()
+        .filter(|status| is_locked_out && status.refusal.is_some())
+    {
+        status.answer = Err(LOGIN_FAILED.to_owned());
+    }
+    let answered = fan_out::responders(&statuses);
     let told = match fan_out::somebody(&statuses) {
         // A member that is stalled or cut off would report that there is no leader.
         Ok(()) => match leader_address(&statuses) {
             Some(leader) => status_cluster::ask(&cluster.at(vec![leader.clone()])).await,
-            None => status_cluster::ask(cluster).await,
+            None => status_cluster::ask(&cluster.at(answered.clone())).await,
         },
         // They run, and report why they do not serve.
-        Err(_) if statuses.iter().any(is_not_yet) => None,
+        Err(_) if statuses.iter().any(is_running) => None,
         // Its report has a line for each endpoint.
         Err(_) if crate::dialect::is_called_etcdctl() => None,
         Err(error) => return Err(error),
     };
     let answer = PrintableResponse::Statuses(statuses.iter().filter_map(EndpointResponse::shown).collect());
-    let mut report = render(&statuses, &members, told.as_ref()).answering(answer);
+    let mut report =
+        render(&statuses, &members, told.as_ref(), status_table::terminal_width()).answering(answer);
     let complaints = statuses.iter().filter_map(|status| status.complaint("status"));
     report.complaints.extend(complaints);
-    let answered = statuses.into_iter().filter(|status| status.answer.is_ok());
-    let answered: Vec<Address> = answered.map(|status| status.address).collect();
-    status_health::add(&mut report, cluster, answered.clone()).await;
+    let facts = diagnosis::gather(cluster, &statuses, &members, told, cluster.timeout()).await;
+    status_health::add(&mut report, &facts);
     slow::add(&mut report, cluster, answered).await;
+    diagnosis::add(&mut report, &facts);
+    if let Some(error) = unlisted {
+        tell_line(&format!(
+            "almadia: cannot list the members, so only --endpoints are shown: {}",
+            error.into_cause()
+        ));
+        report.exit_code = EXIT_FAILED;
+    }
     Ok(report)
 }
 
@@ -117,8 +146,9 @@ fn leader_address(statuses: &[MemberStatus]) -> Option<&Address> {
     leaders.max_by_key(|(term, _)| *term).map(|(_, address)| address)
 }
 
-fn is_not_yet(status: &MemberStatus) -> bool {
-    matches!(&status.answer, Err(reason) if reason.starts_with(NOT_YET))
+/// Whether the error comes from a member that is starting, has no leader, or is catching up with it.
+fn is_running(status: &MemberStatus) -> bool {
+    matches!(&status.answer, Err(reason) if reason.starts_with(NOT_YET) || reason == LOGIN_FAILED || reason.ends_with("leader"))
 }
 
 /// Requests the status of all addresses concurrently, and returns the responses in the same order.
@@ -138,7 +168,12 @@ pub async fn ask_as(
     .await
 }
 
-fn render(statuses: &[MemberStatus], members: &[Member], told: Option<&ClusterResponse>) -> Report {
+fn render(
+    statuses: &[MemberStatus],
+    members: &[Member],
+    told: Option<&ClusterResponse>,
+    width: Option<usize>,
+) -> Report {
     let header = [
         "ENDPOINT",
         "NAME",
@@ -165,7 +200,7 @@ fn render(statuses: &[MemberStatus], members: &[Member], told: Option<&ClusterRe
         .iter()
         .map(|status| status_json(status, members, newest))
         .collect();
-    let mut text = table(&header, &rows);
+    let mut text = status_table::fitted(header.into(), rows, width);
     text.push_str(&told.map(status_cluster::text).unwrap_or_default());
     let cluster = status_cluster::json(told);
     let mut report = Report::new(text, json!({ "members": json, "cluster": cluster }));
@@ -321,7 +356,7 @@ mod tests {
             name: "almadia-0".to_owned(),
             ..Member::default()
         }];
-        let report = render(&statuses, &members, None);
+        let report = render(&statuses, &members, None, None);
         let expected = "\
 ENDPOINT  NAME       ORDINAL  ID  VERSION  ROLE    TERM  COMMITTED  APPLIED  LAG  REVISION  SIZE      IN USE  ERRORS
 h:1       almadia-0  0        a   3.5.30   leader  3     12         11       1    9         24.0 KiB  100 B

@@ -7,6 +7,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use super::cluster::{Cluster, RetryPolicy};
+use super::diagnosis::rules::failure_tolerance;
 
 /// Timeout for the cluster status, which may never arrive without a leader and must not delay the members' own
 /// statuses.
@@ -44,6 +45,9 @@ pub fn text(told: &ClusterResponse) -> String {
     {
         let _ = writeln!(text, "  {}", trouble(member));
     }
+    if let Some(count) = failure_tolerance(told) {
+        let _ = writeln!(text, "failure tolerance: {count}");
+    }
     if !told.doing.is_empty() {
         let _ = writeln!(text, "in progress: {}", told.doing);
     }
@@ -70,15 +74,12 @@ fn trouble(member: &ClusterMember) -> String {
     } else {
         "is not a voter"
     };
-    let heard = if member.heard {
-        "is reachable"
-    } else {
-        "is not reachable"
+    // A new leader assumes that an unreachable member has no entries, and an old one that it has lost none.
+    let progress = match member.heard {
+        true => format!("is reachable, and is {} entries behind", member.lag),
+        false => "is not reachable, and its lag is unknown".to_owned(),
     };
-    format!(
-        "{name} ({:x}) {vote}, {heard}, and is {} entries behind",
-        member.member_id, member.lag
-    )
+    format!("{name} ({:x}) {vote}, {progress}", member.member_id)
 }
 
 /// Formats the cluster status as JSON.
@@ -132,7 +133,7 @@ mod tests {
         };
         let expected = "
 members: 3, voters: 2; target size: 3
-  almadia-1 (1) is a voter, is not reachable, and is 7 entries behind
+  almadia-1 (1) is a voter, is not reachable, and its lag is unknown
   almadia-2 (2) is not a voter, is reachable, and is 7 entries behind
 in progress: waiting: almadia-2 is catching up
 recent event: almadia-2 joined

@@ -2,43 +2,36 @@
 //!
 //! Servers without the MemberHealth service, such as etcd and earlier releases, are skipped.
 
-use almadia_proto::almadia_v1::member_health_client::MemberHealthClient;
-use almadia_proto::almadia_v1::{MemberHealthRequest, MemberHealthResponse};
+use almadia_proto::almadia_v1::MemberHealthResponse;
 use serde_json::{Value, json};
 
-use super::cluster::Cluster;
-use super::fan_out;
-use super::global::Address;
-use super::output::{Report, escaped};
+use super::diagnosis::rules::{ClusterFacts, EndpointFacts};
+use super::output::{Report, escaped, without_controls};
+use super::text::ago;
 
-/// Sync latency from which a disk is reported as slow, even if all members are equally slow.
-const SLOW_SYNC_MS_MIN: u64 = 1000;
-
-/// Queries these members and appends their health to the report.
-pub(crate) async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>) {
-    let asked = fan_out::ask_as(cluster, addresses, |channel| async move {
-        MemberHealthClient::new(channel)
-            .get(MemberHealthRequest::default())
-            .await
-    });
-    let asked = asked.await;
-    let responses: Vec<_> = asked
+/// Appends the members' health to the report.
+pub(crate) fn add(report: &mut Report, facts: &ClusterFacts) {
+    let responses: Vec<_> = facts
+        .endpoints
         .iter()
-        .filter_map(|asked| asked.answer.as_ref().ok())
+        .filter_map(|one| one.health.as_ref())
         .collect();
+    report
+        .text
+        .extend(election_line(&facts.endpoints).unwrap_or_default().bytes());
     if let Some(line) = version_line(&responses) {
         report.text.extend(line.bytes());
     }
-    for asked in asked {
-        let Ok(health) = asked.answer else { continue };
-        let endpoint = &asked.address.authority;
-        if let Some(summary) = summary(&health) {
+    for EndpointFacts { endpoint, health, .. } in &facts.endpoints {
+        let Some(health) = health else { continue };
+        if let Some(summary) = summary(health) {
             report.text.extend(format!("{endpoint}: {summary}\n").bytes());
         }
         if let Some(members) = report.json["members"].as_array_mut()
             && let Some(member) = members.iter_mut().find(|member| member["endpoint"] == **endpoint)
         {
-            member["health"] = as_json(&health);
+            member["health"] = as_json(health);
+            member["leadership_age_ms"] = json!(health.leadership_age_ms);
             if health.cluster_version != 0 {
                 let hold = Some(&health.cluster_version_hold).filter(|hold| !hold.is_empty());
                 member["cluster_version"] = json!(health.cluster_version);
@@ -47,6 +40,23 @@ pub(crate) async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<A
             }
         }
     }
+}
+
+/// Formats the latest election. The line avoids the word "leader", by which scripts find the leader's row.
+fn election_line(endpoints: &[EndpointFacts]) -> Option<String> {
+    let winners = endpoints
+        .iter()
+        .filter_map(|one| Some((one.health.as_ref()?.leadership_age_ms?, one)));
+    let (age_ms, winner) = winners.min_by_key(|(age_ms, _)| *age_ms)?;
+    let name = winner
+        .member
+        .as_ref()
+        .map_or(&winner.endpoint, |member| &member.name);
+    Some(format!(
+        "last election: won by {} {}\n",
+        without_controls(name),
+        ago(age_ms)
+    ))
 }
 
 /// Formats the highest applied cluster version, with the leader's reason for not raising it, if reported.
@@ -65,22 +75,14 @@ fn version_line(responses: &[&MemberHealthResponse]) -> Option<String> {
     Some(format!("cluster version: {version}{reason}\n"))
 }
 
-/// Summarizes a member's problems, or returns `None` if it is healthy and its disk is not slow.
+/// Summarizes a member's problems, or returns `None` if it is healthy.
 fn summary(health: &MemberHealthResponse) -> Option<String> {
-    let mut parts = Vec::new();
-    if !health.problem.is_empty() {
-        let state = if health.fails_readiness {
-            "unhealthy and not ready"
-        } else {
-            "unhealthy"
-        };
-        parts.push(format!("{state}: {}", health.description));
-    }
-    if health.sync_latency_ms >= SLOW_SYNC_MS_MIN {
-        let seconds = health.sync_latency_ms as f64 / 1000.0;
-        parts.push(format!("slow disk: a recent WAL sync took {seconds:.1} s"));
-    }
-    (!parts.is_empty()).then(|| parts.join("; "))
+    let state = if health.fails_readiness {
+        "unhealthy and not ready"
+    } else {
+        "unhealthy"
+    };
+    (!health.problem.is_empty()).then(|| format!("{state}: {}", health.description))
 }
 
 fn as_json(health: &MemberHealthResponse) -> Value {
@@ -118,20 +120,16 @@ mod tests {
     }
 
     #[test]
-    fn summary_reports_only_problems_and_slow_disks() {
+    fn summary_reports_only_problems() {
         let mut health = MemberHealthResponse::default();
-        health.sync_latency_ms = 999;
+        health.sync_latency_ms = 2500;
         assert_eq!(summary(&health), None);
         assert_eq!(as_json(&health)["problem"], Value::Null);
-
-        health.sync_latency_ms = 2500;
-        let slow = "slow disk: a recent WAL sync took 2.5 s";
-        assert_eq!(summary(&health).as_deref(), Some(slow));
 
         health.problem = "disk_stalled".to_owned();
         health.description = "the disk is stalled".to_owned();
         health.fails_readiness = true;
-        let expected = format!("unhealthy and not ready: the disk is stalled; {slow}");
+        let expected = "unhealthy and not ready: the disk is stalled".to_owned();
         assert_eq!(summary(&health), Some(expected));
         let json = as_json(&health);
         assert_eq!(json["problem"], "disk_stalled");

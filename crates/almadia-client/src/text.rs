@@ -92,6 +92,16 @@ pub fn column_widths(header: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
     widths
 }
 
+/// Formats an age, such as `12 s ago`.
+pub(crate) fn ago(age_ms: u64) -> String {
+    match age_ms / 1000 {
+        seconds @ 0..120 => format!("{seconds} s ago"),
+        seconds @ 120..7200 => format!("{} min ago", seconds / 60),
+        seconds @ 7200..172_800 => format!("{} h ago", seconds / 3600),
+        seconds => format!("{} days ago", seconds / 86_400),
+    }
+}
+
 /// Encodes bytes as padded base64 (RFC 4648, section 4).
 pub fn base64(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)

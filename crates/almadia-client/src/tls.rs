@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use almadia_net::tls::{ClientFiles, Connector, Trust, wording};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls;
@@ -24,7 +24,7 @@ pub use super::security::{Security, TlsArguments};
 pub const ALPN: [&[u8]; 1] = [b"h2"];
 
 /// Timeout for probing whether a member uses TLS. The result is used only in error messages.
-const PROBE_MAX: Duration = Duration::from_millis(500);
+const PROBE_MAX: Duration = Duration::from_secs(2);
 
 /// A gRPC channel connector that opens a TCP connection to one member and performs the TLS handshake.
 #[derive(Clone)]
@@ -138,15 +138,39 @@ pub async fn speaks_tls(address: &Address) -> bool {
         .is_ok_and(|handshake| handshake.is_some())
 }
 
-/// Reconnects to read the TLS alert that closed the connection. HTTP/2 loses the alert if a write fails first.
-pub(crate) async fn rejection(address: &Address) -> Option<String> {
+/// Finds out whether a connection has ended because the member requires TLS, or rejects the client's certificate.
+pub(crate) async fn mismatch(address: &Address) -> Option<String> {
+    if !address.is_tls {
+        let url = address.socket_path().map_or("an https://", |_| "a unixs://");
+        let advice =
+            format!("the endpoint requires TLS; use {url} URL and specify the cluster's CA with --cacert");
+        return speaks_tls(address).await.then_some(advice);
+    }
+    // HTTP/2 loses the alert if a write fails first, so this connects again.
     let probe = async {
-        let mut stream = Dialer::new(address).ok()?.dial().await.ok()?.into_inner();
-        // A member that accepts the certificate answers this at once.
-        let _ = stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
-        told_later(&stream.read_u8().await.err()?, address)
+        let error = match address.socket_path() {
+            Some(path) => {
+                first_error(
+                    UnixTlsDialer::new(path, address)
+                        .ok()?
+                        .call(Uri::default())
+                        .await
+                        .ok()?,
+                )
+                .await
+            }
+            None => first_error(Dialer::new(address).ok()?.dial().await.ok()?).await,
+        };
+        told_later(&error?, address)
     };
     tokio::time::timeout(PROBE_MAX, probe).await.ok()?
+}
+
+async fn first_error(stream: TokioIo<impl AsyncRead + AsyncWrite + Unpin>) -> Option<io::Error> {
+    let mut stream = stream.into_inner();
+    // A member that accepts the certificate answers this at once.
+    let _ = stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
+    stream.read_u8().await.err()
 }
 
 /// Extracts the TLS error from a connection error. With TLS 1.3, a member rejects the client certificate only after the

@@ -15,9 +15,9 @@ use std::process::ExitCode;
 use almadia::{commands, completions, renew_secrets, server, usage};
 use almadia_cli::usage_commands;
 use almadia_client::command_line::{self, Dialect};
-use almadia_client::{cert, error, etcdutl, global, login};
+use almadia_client::{cert, error, etcdutl, global, login, migrate};
 use almadia_testbed::demo;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
 
 /// Replaces the default allocator, whose locking and delayed release of memory slow down small-value workloads.
 #[global_allocator]
@@ -45,6 +45,7 @@ Examples:
   almadia put color red && almadia get color
   almadia status --cluster --endpoints almadia-0.almadia-peers:2379"
 )]
+#[command(mut_subcommands = with_verify_flag)]
 struct AlmadiaCli {
     #[command(flatten)]
     global: global::GlobalOptions,
@@ -131,18 +132,22 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let outcome = if etcdutl::is_called_etcdutl() {
-        parse(EtcdutlCli::command(), arguments).map(|program| almadia_client::finish(run_etcdutl(&program)))
+        parse(EtcdutlCli::command(), arguments)
+            .map(|(program, _)| almadia_client::finish(run_etcdutl(&program)))
     } else {
         parse(
             command_groups::with_grouped_help(AlmadiaCli::command()),
             arguments,
         )
-        .map(run)
+        .map(|(program, matches)| run(program, &matches))
     };
     outcome.unwrap_or_else(|error| usage::complain(&error))
 }
 
-fn parse<P: Parser>(command: clap::Command, mut arguments: Vec<OsString>) -> Result<P, clap::Error> {
+fn parse<P: Parser>(
+    command: clap::Command,
+    mut arguments: Vec<OsString>,
+) -> Result<(P, ArgMatches), clap::Error> {
     let dialect = Dialect::of_program();
     let parser = command_line::lenient(command, dialect);
     match command_line::normalize(&parser, arguments.get(1..).unwrap_or_default(), dialect) {
@@ -150,7 +155,15 @@ fn parse<P: Parser>(command: clap::Command, mut arguments: Vec<OsString>) -> Res
         // The server's flags follow the rules of Go's flag package instead.
         _ => arguments = server::with_two_dashes(arguments),
     }
-    P::from_arg_matches(&usage::flowing(parser).try_get_matches_from(arguments)?)
+    let matches = usage::flowing(parser).try_get_matches_from(arguments)?;
+    Ok((P::from_arg_matches(&matches)?, matches))
+}
+
+fn with_verify_flag(command: clap::Command) -> clap::Command {
+    match command.get_name() {
+        "migrate" => command.arg(migrate::verify::flag()),
+        _ => command,
+    }
 }
 
 fn run_etcdutl(program: &EtcdutlCli) -> Result<u8, error::CommandError> {
@@ -159,7 +172,7 @@ fn run_etcdutl(program: &EtcdutlCli) -> Result<u8, error::CommandError> {
     report.print(output).map(|()| report.exit_code)
 }
 
-fn run(program: AlmadiaCli) -> ExitCode {
+fn run(program: AlmadiaCli, matches: &ArgMatches) -> ExitCode {
     let token = program.auth_jwt_token.as_deref();
     let log_in = || match token.filter(|token| !token.is_empty()) {
         Some(token) => login::Login::with_token(token).map(Some),
@@ -171,6 +184,17 @@ fn run(program: AlmadiaCli) -> ExitCode {
             server::run(flags)
         }
         Command::Demo(flags) => demo::run(flags, program.global.output),
+        Command::Client(commands::ClientCommand::Migrate(arguments))
+            if matches
+                .subcommand_matches("migrate")
+                .is_some_and(migrate::verify::is_requested) =>
+        {
+            almadia_client::finish(almadia_cli::verify_migration(
+                &arguments,
+                &program.global,
+                Box::new(log_in),
+            ))
+        }
         Command::Client(command) => commands::run_as(&command, &program.global, log_in),
         Command::Usage(command) => {
             almadia_client::finish(usage_commands::run(&command, &program.global, Box::new(log_in)))

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::error::{ContextValue, ErrorKind};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use almadia_client::command_line::Dialect;
 use almadia_client::error::{ETCDCTL_BAD_ARGUMENTS, EXIT_FAILED, EXIT_USAGE};
@@ -25,8 +25,21 @@ pub fn complain(error: &clap::Error) -> ExitCode {
             _ => ETCDCTL_BAD_ARGUMENTS,
         });
     }
+    let wrong = lease_hint(error).unwrap_or(wrong);
     tell_line(&format!("almadia: {wrong}; see --help"));
     ExitCode::from(EXIT_USAGE)
+}
+
+/// Explains leases to a user who has tried another store's flag for an expiring key.
+fn lease_hint(error: &clap::Error) -> Option<String> {
+    let flag = error.get(ContextKind::InvalidArg)?.to_string();
+    let is_expiry = ["--ttl", "--ex", "--expire", "--expires", "--expiry"].contains(&flag.as_str());
+    (error.kind() == ErrorKind::UnknownArgument && is_expiry).then(|| {
+        format!(
+            "unexpected argument '{flag}' found; a key expires with its lease, as in 'almadia put KEY VALUE --lease \
+             $(almadia lease grant SECONDS)'"
+        )
+    })
 }
 
 /// Renders clap's error with user input escaped, so that embedded newlines are not mistaken for clap's own.
@@ -185,6 +198,19 @@ mod tests {
     use super::*;
 
     /// An empty variable counts as unset.
+    #[test]
+    fn expiry_flag_points_to_leases() {
+        let hint = |flag| {
+            lease_hint(
+                &clap::Command::new("put")
+                    .try_get_matches_from(["put", flag])
+                    .unwrap_err(),
+            )
+        };
+        assert!(hint("--ttl=10").unwrap().contains("lease grant"));
+        assert_eq!(hint("--other"), None);
+    }
+
     #[test]
     fn etcdctl_variables_are_used_as_fallback() {
         let read = |own: Option<&str>, other: Option<&str>, is_deaf| {

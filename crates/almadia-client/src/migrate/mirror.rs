@@ -9,7 +9,7 @@ use std::time::Duration;
 use almadia_command::Revision;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{
-    RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchResponse, request_op, response_op,
+    RequestOp, TxnRequest, WatchCreateRequest, WatchResponse, request_op, response_op,
 };
 use almadia_proto::mvccpb::event::EventType;
 use almadia_proto::mvccpb::{Event, KeyValue};
@@ -18,9 +18,10 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Streaming;
 
+use super::comparison::{KeyComparison, differing_keys};
 use super::source::MigrationSource;
 use super::target::MigrationTarget;
-use super::{MigrationError, OUTAGE_MAX, UNBOUNDED, between, range};
+use super::{MigrationError, OUTAGE_MAX, UNBOUNDED, between};
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 use crate::output::tell;
@@ -32,9 +33,6 @@ const INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum keys per recheck transaction, which stays within both clusters' limits even with 1 MiB values.
 const RECHECKED_KEYS_MAX: usize = 16;
-
-/// Maximum number of keys per response from the source.
-const PAGE_KEYS_MAX: i64 = 1024;
 
 pub(super) struct Mirror<'a> {
     pub(super) source: &'a MigrationSource,
@@ -161,44 +159,19 @@ impl<'a> Mirror<'a> {
         &self.unverified
     }
 
-    /// Compares all keys. Page bounds come from the target, because etcd would count all remaining keys for each page.
+    /// Compares all keys.
     pub(super) async fn compare_all(&mut self) -> Result<(), MigrationError> {
         self.catch_up().await?;
         self.unverified.clear();
-        let (mut pages, total) = (
-            self.target.pages(false).await?,
-            self.target.count().await?.unsigned_abs(),
-        );
-        let (mut progress, mut done, mut from) = (ProgressReporter::new(), 0, UNBOUNDED);
-        while let Some(page) = pages.next().await? {
-            let Some(end) = page.last().map(successor) else {
-                continue;
-            };
-            self.compare_range(between(std::mem::replace(&mut from, end.clone()), end), &page)
-                .await?;
-            done += page.len() as u64;
+        let mut comparison = KeyComparison::begin(self.source.cluster(), self.target.cluster(), 0).await?;
+        let (mut progress, total) = (ProgressReporter::new(), self.target.count().await?.unsigned_abs());
+        while let Some(keys) = comparison.next().await? {
+            self.unverified.extend(keys);
+            self.keep_up().await?;
+            let done = comparison.compared_count;
             progress.show_share(done, total, || format!("{done} of {total} keys compared"));
         }
-        self.compare_range(between(from, UNBOUNDED), &[]).await
-    }
-
-    async fn compare_range(
-        &mut self,
-        mut request: RangeRequest,
-        mut copies: &[KeyValue],
-    ) -> Result<(), MigrationError> {
-        request.limit = PAGE_KEYS_MAX;
-        loop {
-            self.keep_up().await?;
-            let response = range(self.source.cluster(), request.clone()).await?;
-            let Some(next) = response.kvs.last().filter(|_| response.more).map(successor) else {
-                self.note_differences(&response.kvs, copies);
-                return Ok(());
-            };
-            let (these, rest) = copies.split_at(copies.partition_point(|copy| copy.key < next));
-            self.note_differences(&response.kvs, these);
-            (request.key, copies) = (next, rest);
-        }
+        Ok(())
     }
 
     /// Catches up, and compares the keys that have differed or changed.
@@ -207,28 +180,11 @@ impl<'a> Mirror<'a> {
         for keys in Vec::from_iter(std::mem::take(&mut self.unverified)).chunks(RECHECKED_KEYS_MAX) {
             let (originals, copies) =
                 tokio::try_join!(get(self.source.cluster(), keys), get(self.target.cluster(), keys))?;
-            self.note_differences(&originals, &copies);
+            self.unverified.extend(differing_keys(&originals, &copies));
             self.keep_up().await?;
         }
         self.catch_up().await
     }
-
-    /// Records the keys that differ between two lists sorted by key.
-    fn note_differences(&mut self, originals: &[KeyValue], copies: &[KeyValue]) {
-        for (one, other) in [(originals, copies), (copies, originals)] {
-            let differs =
-                |pair: &&KeyValue| other.get(other.partition_point(|it| it.key < pair.key)) != Some(pair);
-            self.unverified.extend(
-                one.iter()
-                    .filter(differs)
-                    .map(|pair| Bytes::copy_from_slice(&pair.key)),
-            );
-        }
-    }
-}
-
-fn successor(pair: &KeyValue) -> Bytes {
-    [&pair.key[..], b"\0"].concat().into()
 }
 
 async fn get(cluster: &Cluster, keys: &[Bytes]) -> Result<Vec<KeyValue>, CommandError> {

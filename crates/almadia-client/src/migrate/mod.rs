@@ -2,12 +2,14 @@
 //!
 //! The command is stateless, and resumes from the target's revision. See `docs/internals/migration.md` for the design.
 
+mod comparison;
 mod copy;
 mod cut_over;
 mod kine;
 mod mirror;
 mod source;
 mod target;
+pub mod verify;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -48,10 +50,12 @@ have enough free space for a snapshot of etcd.
 --from may also name kine, the SQL datastore of k3s, which is detected automatically. The command then copies the
 current keys with their revisions and TTLs, and exits. kine cannot block writes, so stop its clients before --cut-over.
 
-To go back to etcd, run 'almadia snapshot save --format etcd FILE' and then 'etcdutl snapshot restore FILE'.
+To go back to etcd, run 'almadia snapshot save --format etcd FILE', or without a server 'almadia backup restore
+DATA-DIR --etcd-snapshot FILE', and then 'etcdutl snapshot restore FILE'.
 
 Examples:
   almadia migrate --from etcd-0:2379,etcd-1:2379 --endpoints almadia:2379
+  almadia migrate --from etcd-0:2379,etcd-1:2379 --endpoints almadia:2379 --verify
   almadia migrate --from etcd-0:2379,etcd-1:2379 --endpoints almadia:2379 --cut-over
   almadia migrate --from unix:///run/kine.sock --endpoints almadia:2379 --cut-over")]
 pub struct MigrateArguments {

@@ -40,12 +40,7 @@ pub(super) struct RangePageStream(Streaming<RangeStreamResponse>);
 impl MigrationTarget {
     /// Begins or resumes the import, fencing off any earlier importer.
     pub(super) async fn begin(cluster: &Cluster, source: u64) -> Result<Self, CommandError> {
-        let id = current_header(cluster).await?.cluster_id;
-        if id == source {
-            return Err(CommandError::usage(
-                "--from and --endpoints refer to the same cluster; --endpoints must be the new Almadia cluster",
-            ));
-        }
+        let id = distinct_id(cluster, source).await?;
         let importer = OsRng::open()
             .map_err(|error| {
                 CommandError::failed(format!("cannot open the system's random number source: {error}"))
@@ -200,23 +195,31 @@ impl MigrationTarget {
         revision: i64,
         keys_only: bool,
     ) -> Result<RangePageStream, CommandError> {
+        RangePageStream::open(&self.cluster, revision, keys_only).await
+    }
+}
+
+impl RangePageStream {
+    pub(super) async fn open(
+        cluster: &Cluster,
+        revision: i64,
+        keys_only: bool,
+    ) -> Result<Self, CommandError> {
         let request = RangeRequest {
             revision,
             keys_only,
             ..between(UNBOUNDED, UNBOUNDED)
         };
         // On a connection of its own: a stream that waits to be read must not hold up other responses.
-        Ok(RangePageStream(
-            self.cluster
+        Ok(Self(
+            cluster
                 .again()
                 .ask(RetryPolicy::Freely, request, KvClient::range_stream)
                 .await?
                 .into_inner(),
         ))
     }
-}
 
-impl RangePageStream {
     pub(super) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, MigrationError> {
         let page = self.0.message().await.map_err(|status| {
             MigrationError::Outdated(format!(
@@ -225,5 +228,15 @@ impl RangePageStream {
             ))
         })?;
         Ok(page.map(|page| page.range_response.unwrap_or_default().kvs))
+    }
+}
+
+/// Returns the target's cluster ID, unless it is that of the source.
+pub(super) async fn distinct_id(cluster: &Cluster, source: u64) -> Result<u64, CommandError> {
+    match current_header(cluster).await?.cluster_id {
+        id if id == source => Err(CommandError::usage(
+            "--from and --endpoints refer to the same cluster; --endpoints must be the new Almadia cluster",
+        )),
+        id => Ok(id),
     }
 }

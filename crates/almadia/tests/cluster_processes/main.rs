@@ -19,6 +19,7 @@ mod faults;
 mod graceful_shutdown;
 mod hostile;
 mod identity;
+mod incidents;
 mod installers;
 mod leader_priority;
 mod logs;

@@ -61,3 +61,31 @@ async fn cut_over_from_unused_cluster_is_refused() {
         succeeded(&side.almadia(&["put", "k", "v", "--timeout=30s"]));
     }
 }
+
+/// The keys differ before, between and after those of the target, and the source has a later change.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verify_names_differing_keys_at_revision_of_target() {
+    let (old, new) = (started(1).await, started(1).await);
+    let from = old.cluster.client_urls().join(",");
+    let verify = || new.almadia(&["migrate", "--verify", "-o=json", "--timeout=30s", "--from", &from]);
+    let put = async |side: &Deployment, pairs: &str| {
+        for (key, value) in pairs.split(' ').filter_map(|pair| pair.split_once('=')) {
+            side.client(0).await.put(key, value).await.unwrap();
+        }
+    };
+    put(&old, "same=1 value=1 a=1 z=1 same=2").await;
+    assert!(failed(&verify()).contains("nothing is copied yet"));
+    put(&new, "same=1 value=2 extra=1 extra=2").await;
+    let output = verify();
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(
+        report["different_keys"],
+        serde_json::json!(["a", "extra", "value", "z"])
+    );
+    assert!(
+        report["lag_revisions"] == 1 && output.status.code() == Some(1),
+        "{report}"
+    );
+    put(&new, "a=1 z=1").await;
+    assert!(failed(&verify()).contains("is not a copy"));
+}

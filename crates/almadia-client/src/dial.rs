@@ -1,0 +1,228 @@
+//! Connects to one member, and waits for its side of the HTTP/2 handshake.
+//!
+//! The kernel accepts connections for a frozen process, and a starting or full member delays the handshake on purpose.
+//! A write that is sent before the handshake would have an unknown outcome; one that waits can go to another member.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::UnixStream;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::codegen::http::Uri;
+use tonic::codegen::{BoxFuture, Service, StdError};
+use tonic::transport::{Channel, Endpoint};
+
+use crate::address::Address;
+use crate::startup_probe;
+use crate::tls::{self, Dialer, UnixTlsDialer};
+
+pub(crate) const NO_RESPONSE: &str = "timed out waiting for a response";
+
+/// Interval and timeout of the keepalive pings that detect a silently failed member during a call. etcd treats more
+/// than one ping in 5 s as abuse.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+const PROBE_ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// Why a member cannot receive requests. None was sent to it.
+pub(crate) enum DialError {
+    /// The connection failed.
+    Unreachable(String),
+    /// The TLS settings of client and member do not match, so a retry cannot succeed.
+    Misconfigured(String),
+    /// The member is starting, and reports this reason.
+    Starting(String),
+    /// The handshake is still pending.
+    Silent,
+}
+
+/// A connection on which the server may not have responded yet.
+pub(crate) struct PendingConnection {
+    pub(crate) channel: Channel,
+    opened_at: Instant,
+    /// Fails if the connection ends first, or if the server speaks another protocol.
+    handshake: oneshot::Receiver<()>,
+}
+
+impl PendingConnection {
+    /// Connects within `limit`. The error describes the cause.
+    pub(crate) async fn open(address: &Address, limit: Duration) -> Result<Self, String> {
+        let url = match (address.socket_path(), address.is_tls) {
+            (None, _) => address.url.clone(),
+            (Some(_), true) => format!("https://{}", address.host()),
+            (Some(_), false) => format!("http://{}", address.host()),
+        };
+        let endpoint = Endpoint::from_shared(url)
+            .map_err(|error| error.to_string())?
+            .http2_keep_alive_interval(PROBE_INTERVAL)
+            .keep_alive_timeout(PROBE_ANSWER_MAX);
+        let (tx, handshake) = oneshot::channel();
+        let connector = MemberConnector {
+            address: address.clone(),
+            limit,
+            handshake: Some(tx),
+        };
+        let channel = endpoint
+            .connect_with_connector(connector)
+            .await
+            .map_err(|error| innermost(&error))?;
+        Ok(Self {
+            channel,
+            opened_at: Instant::now(),
+            handshake,
+        })
+    }
+
+    /// Whether a new connection has better chances, because the address may have moved to another machine.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.opened_at.elapsed() >= PROBE_INTERVAL
+    }
+
+    /// Waits up to `limit` for the handshake. Call it again only while the handshake is pending.
+    pub(crate) async fn established(
+        &mut self,
+        address: &Address,
+        limit: Duration,
+    ) -> Result<Channel, DialError> {
+        let handshake = tokio::select! {
+            biased;
+            handshake = &mut self.handshake => handshake,
+            Some(reason) = Box::pin(startup_probe::why(address)) => return Err(DialError::Starting(reason)),
+            () = sleep(limit) => return Err(DialError::Silent),
+        };
+        if handshake.is_ok() {
+            return Ok(self.channel.clone());
+        }
+        Err(match Box::pin(tls::mismatch(address)).await {
+            Some(reason) => DialError::Misconfigured(reason),
+            None => DialError::Unreachable(
+                "the connection ended without a gRPC handshake: the member is down or at its connection limit, or \
+                 this is not its client port".to_owned(),
+            ),
+        })
+    }
+}
+
+/// Connects to a member for which no other can stand in, and waits up to `limit` for it to start.
+pub(crate) async fn when_serving(address: &Address, limit: Duration) -> Result<Channel, String> {
+    let (began, mut waits_for) = (Instant::now(), NO_RESPONSE.to_owned());
+    let left = || limit.saturating_sub(began.elapsed());
+    loop {
+        // A starting member closes the connections that it has delayed for long.
+        let opened = PendingConnection::open(address, left()).await;
+        if left().is_zero() {
+            return Err(waits_for);
+        }
+        match opened?.established(address, left()).await {
+            Ok(channel) => return Ok(channel),
+            Err(DialError::Starting(reason)) => waits_for = reason,
+            Err(DialError::Silent) => return Err(waits_for),
+            Err(DialError::Unreachable(reason) | DialError::Misconfigured(reason)) => return Err(reason),
+        }
+    }
+}
+
+/// Returns the root cause, such as "connection refused" instead of "transport error".
+pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
+    let mut cause = error;
+    while let Some(next) = cause.source() {
+        cause = next;
+    }
+    cause.to_string()
+}
+
+trait ByteStream: AsyncRead + AsyncWrite + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Send> ByteStream for S {}
+
+/// Opens the streams of a channel, and reports the handshake of the first.
+struct MemberConnector {
+    address: Address,
+    limit: Duration,
+    handshake: Option<oneshot::Sender<()>>,
+}
+
+impl Service<Uri> for MemberConnector {
+    type Response = TokioIo<ObservedStream>;
+    type Error = StdError;
+    type Future = BoxFuture<Self::Response, StdError>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), StdError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let (address, limit, handshake) = (self.address.clone(), self.limit, self.handshake.take());
+        Box::pin(async move {
+            let opened = timeout(limit, open_stream(&address, uri, limit)).await;
+            let stream = opened.map_err(|_| "timed out while connecting")??;
+            Ok(TokioIo::new(ObservedStream { stream, handshake }))
+        })
+    }
+}
+
+async fn open_stream(
+    address: &Address,
+    uri: Uri,
+    limit: Duration,
+) -> Result<Pin<Box<dyn ByteStream>>, StdError> {
+    Ok(match (address.socket_path(), address.is_tls) {
+        (Some(path), true) => Box::pin(UnixTlsDialer::new(path, address)?.call(uri).await?.into_inner()),
+        (Some(path), false) => Box::pin(UnixStream::connect(path).await?),
+        (None, true) => Box::pin(Dialer::new(address)?.call(uri).await?.into_inner()),
+        (None, false) => {
+            // It divides the time among the addresses of a name.
+            let mut connector = HttpConnector::new();
+            connector.set_nodelay(true);
+            connector.set_connect_timeout(Some(limit));
+            Box::pin(connector.call(uri).await?.into_inner())
+        }
+    })
+}
+
+/// A stream that reports the result of its first read.
+struct ObservedStream {
+    stream: Pin<Box<dyn ByteStream>>,
+    handshake: Option<oneshot::Sender<()>>,
+}
+
+impl AsyncRead for ObservedStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let start = buffer.filled().len();
+        let read = ready!(self.stream.as_mut().poll_read(context, buffer));
+        // A SETTINGS frame begins with the high byte of its length. TLS records and HTTP/1 never begin with a zero.
+        if let Some(handshake) = self.handshake.take()
+            && buffer.filled().get(start) == Some(&0)
+        {
+            let _ = handshake.send(());
+        }
+        Poll::Ready(read)
+    }
+}
+
+impl AsyncWrite for ObservedStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.stream.as_mut().poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.as_mut().poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream.as_mut().poll_shutdown(context)
+    }
+}
