@@ -27,7 +27,7 @@ pub struct Flags {
     /// Number of members.
     #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(3..=9))]
     pub members: u8,
-    /// Leave the cluster running after the demo.
+    /// Leave the cluster running after the demo, with fault injection enabled.
     #[arg(long)]
     pub keep: bool,
     /// Stop the cluster after the demo, but keep its data and logs.
@@ -132,7 +132,8 @@ fn plan(flags: &Flags) -> Result<Plan, String> {
         program,
         directory: directory.map_err(|error| format!("cannot create the data directory: {error}"))?,
         members: usize::from(flags.members),
-        arguments: Vec::new(),
+        // For `almadia fault`. The members listen only on loopback.
+        arguments: Vec::from_iter(flags.keep.then(|| "--enable-fault-injection".into())),
     })
 }
 

@@ -323,8 +323,10 @@ impl DemoRun {
             "  almadia put hello world && almadia get hello".to_owned(),
             "  almadia get demo/ --prefix --limit 10".to_owned(),
             "  almadia log --compare".to_owned(),
+            "  almadia fault isolate 1 --for 10s".to_owned(),
             format!("  etcdctl --endpoints={endpoints} endpoint status -w table"),
             String::new(),
+            format!("Web console: {}/", self.urls[0]),
             format!(
                 "To stop it: kill {} && rm -r {}",
                 pids.join(" "),
