@@ -30,7 +30,7 @@ pub fn complain(error: &clap::Error) -> ExitCode {
     ExitCode::from(EXIT_USAGE)
 }
 
-/// Explains leases to a user who has tried another store's flag for an expiring key.
+/// Explains leases if the unknown argument is another store's flag for an expiring key.
 fn lease_hint(error: &clap::Error) -> Option<String> {
     let flag = error.get(ContextKind::InvalidArg)?.to_string();
     let is_expiry = ["--ttl", "--ex", "--expire", "--expires", "--expiry"].contains(&flag.as_str());
