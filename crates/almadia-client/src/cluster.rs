@@ -28,7 +28,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::dial::{DialError, NO_RESPONSE, PendingConnection, innermost};
+use super::dial::{DialError, NO_CONNECTION, NO_RESPONSE, PendingConnection, innermost};
 use super::error::CommandError;
 use super::error_class::{ErrorClass, classify, is_damaged_member, refused, without_origin};
 use super::global::{Address, GlobalOptions};
@@ -510,10 +510,13 @@ impl CallFailures {
             AttemptFailure::TokenOutdated(error) if self.has_renewed_token => return Err(error),
             AttemptFailure::TokenOutdated(_) => self.has_renewed_token = true,
             AttemptFailure::Damaged(error) => self.damaged = Some(error),
+            // The last turns are very short, so any earlier reason says more than their timeouts.
+            AttemptFailure::Next(reason) if reason == NO_RESPONSE && self.not_served.is_some() => {}
+            AttemptFailure::Dial(DialError::Unreachable(reason))
+                if reason == NO_CONNECTION && !self.unreachable.is_empty() => {}
             AttemptFailure::Next(reason) | AttemptFailure::Dial(DialError::Starting(reason)) => {
                 self.not_served = Some(named(&reason))
             }
-            // The last turns are very short, and any earlier reason says more.
             AttemptFailure::Dial(DialError::Silent) if self.unreachable.starts_with(&named("")) => {}
             AttemptFailure::Dial(DialError::Silent) => {
                 self.not_served.get_or_insert_with(|| named(NO_RESPONSE));

@@ -22,6 +22,7 @@ use crate::address::Address;
 use crate::startup_probe;
 use crate::tls::{self, Dialer, UnixTlsDialer};
 
+pub(crate) const NO_CONNECTION: &str = "timed out while connecting";
 pub(crate) const NO_RESPONSE: &str = "timed out waiting for a response";
 
 /// Interval and timeout of the keepalive pings that detect a silently failed member during a call. etcd treats more
@@ -160,7 +161,7 @@ impl Service<Uri> for MemberConnector {
         let (address, limit, handshake) = (self.address.clone(), self.limit, self.handshake.take());
         Box::pin(async move {
             let opened = timeout(limit, open_stream(&address, uri, limit)).await;
-            let stream = opened.map_err(|_| "timed out while connecting")??;
+            let stream = opened.map_err(|_| NO_CONNECTION)??;
             Ok(TokioIo::new(ObservedStream { stream, handshake }))
         })
     }

@@ -86,3 +86,21 @@ async fn response_counts_after_next_member_was_tried() {
     };
     cluster.call(RetryPolicy::Freely, call).await.unwrap();
 }
+
+#[test]
+fn timeout_of_last_attempt_does_not_hide_the_cause() {
+    let unreachable: fn(String) -> AttemptFailure =
+        |reason| AttemptFailure::Dial(DialError::Unreachable(reason));
+    for (failure, timeout) in [(unreachable, NO_CONNECTION), (AttemptFailure::Next, NO_RESPONSE)] {
+        let mut failures = CallFailures::default();
+        for reason in [timeout, "the cause", timeout] {
+            failures.record("a", failure(reason.to_owned())).unwrap();
+        }
+        assert!(
+            failures
+                .into_error("a".to_owned())
+                .to_string()
+                .contains("a: the cause")
+        );
+    }
+}

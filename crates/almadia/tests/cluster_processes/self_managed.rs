@@ -269,7 +269,7 @@ async fn people_are_told(mut set: StatefulSet, replaced: u64) {
     // A rejected member reports that itself, also to a client that knows only its address.
     let status = || almadia_at(&urls[3..], &["status", "--cluster"]);
     let rejection = [
-        "does not serve yet: waiting to bootstrap or join a cluster; almadia-",
+        "does not serve yet: waiting to bootstrap or join a cluster; this member has an empty data directory, and almadia-",
         "almadia-3 cannot join: the target size is 3\n",
     ];
     let printed = || String::from_utf8(status().stdout).unwrap();
