@@ -34,6 +34,8 @@ QUEUE_FULL = 'almadia_tracing_spans_dropped_total{reason="queue_full"}'
 EXPORT_FAILED = 'almadia_tracing_spans_dropped_total{reason="export_failed"}'
 # Four times what a member's export queue holds.
 FLOOD_PUTS_MAX = 8192
+# The queue and the batch in flight. Each failed export discards a batch, after a timeout and a pause.
+HELD_REQUESTS_MAX, DISCARDED_PER_SECOND = 2048 + 256, 256 / 6
 
 
 def expect(what: str, found: object, expected: object) -> None:
@@ -142,10 +144,12 @@ def check_api_server(cluster: Cluster, collector: Collector) -> None:
 
 def check_hung_collector(member: Member, collector: Collector) -> None:
     collector.pause()
-    count = 0
+    count, paused_at = 0, time.monotonic()
     with ThreadPoolExecutor(32) as pool:
         while not metric(member, QUEUE_FULL):
             if count >= FLOOD_PUTS_MAX:
+                if count - DISCARDED_PER_SECOND * (time.monotonic() - paused_at) < HELD_REQUESTS_MAX:
+                    retryable("the puts were too slow to fill the export queue")
                 fail(f"no span was dropped after {count} puts")
             list(pool.map(lambda number: traced_put(member, f"flood/{number}"), range(count, count + 512)))
             count += 512
