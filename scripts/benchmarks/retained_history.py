@@ -45,9 +45,9 @@ def retained_history(options: Options) -> Iterator[Row]:
         (p99, cpu, memory), (other_p99, other_cpu, other_memory) = ours, theirs
         yield Row(
             f"Cost of the retained history at {nodes:,} nodes",
-            f"p99 and CPU time below {COST_MAX}×",
-            f"p99 {p99 / other_p99:.3f}× ({p99:.2f} ms, without {other_p99:.2f} ms)",
-            f"{cpu / other_cpu:.3f}× ({cpu:.1f} s, without {other_cpu:.1f} s)",
+            f"p99 and CPU time below {COST_MAX}x",
+            f"p99 {p99 / other_p99:.3f}x ({p99:.2f} ms, without {other_p99:.2f} ms)",
+            f"{cpu / other_cpu:.3f}x ({cpu:.1f} s, without {other_cpu:.1f} s)",
             f"{memory:.0f} MiB, without {other_memory:.0f} MiB",
             max(p99 / other_p99, cpu / other_cpu) < COST_MAX,
         )

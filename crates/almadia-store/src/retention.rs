@@ -17,7 +17,7 @@ pub(crate) struct RetentionTable {
     policy: Option<RetentionPolicy>,
     /// Increases whenever the members must discard their files.
     #[prost(uint64, tag = "2")]
-    pub(crate) epoch: u64,
+    pub(crate) series: u64,
     /// Only changes after this revision are retained. It was current at `since_ms`.
     #[prost(int64, tag = "3")]
     pub(crate) since_revision: i64,
@@ -67,7 +67,7 @@ impl View {
 pub(crate) fn initialize(state: &mut View) {
     state.retention = Arc::new(RetentionTable {
         policy: Some(RetentionPolicy::initial()),
-        epoch: 1,
+        series: 1,
         since_revision: state.revision.0,
         since_ms: state.time_ms(),
         is_configured: false,
@@ -82,7 +82,7 @@ pub(crate) fn apply(state: &mut View, change: &RetentionChange, time_ms: u64) ->
     let earlier = state.retention_policy();
     let table = Arc::make_mut(&mut state.retention);
     if change.erase || change.policy.iter().any(|policy| !policy.continues(&earlier)) {
-        table.epoch = table.epoch.saturating_add(1);
+        table.series = table.series.saturating_add(1);
     }
     if change.erase {
         (table.since_revision, table.since_ms) = (state.revision.0, time_ms);

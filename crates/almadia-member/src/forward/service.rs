@@ -256,24 +256,7 @@ impl ForwardSession {
                     self.send.clone(),
                 );
                 tokio::spawn(async move {
-                    let answer = match LeaderRequest::decode(bytes) {
-                        Ok(LeaderRequest {
-                            kind: Some(LeaderRequestKind::StatusQuery(options)),
-                        }) => overview::answer(&member, options),
-                        Ok(LeaderRequest {
-                            kind: Some(LeaderRequestKind::ReadRecords(wanted)),
-                        }) => send_records(&member, &wanted),
-                        Ok(LeaderRequest {
-                            kind: Some(LeaderRequestKind::ReadHistory(request)),
-                        }) => crate::retained_history::send_chunk(&member, request).await,
-                        Ok(LeaderRequest {
-                            kind: Some(LeaderRequestKind::CommandsVersion(_)),
-                        }) => Some(LeaderResponse {
-                            kind: Some(LeaderResponseKind::CommandsVersion(COMMANDS_VERSION)),
-                        }),
-                        Ok(request) => leader_service.answer(request).await,
-                        Err(_) => None,
-                    };
+                    let answer = handle_request(&member, &leader_service, bytes).await;
                     // Empty when there is no response: the request may come from a newer release.
                     let bytes = answer.map_or_else(Bytes::new, |answer| answer.encode_to_vec().into());
                     send_reply(
@@ -357,6 +340,23 @@ impl ForwardSession {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no task panics while holding tickets")
+}
+
+/// Handles the requests that any member can, and passes the others to the leader's service.
+async fn handle_request(
+    member: &Weak<Inner>,
+    leader: &LeaderService,
+    request: Bytes,
+) -> Option<LeaderResponse> {
+    match LeaderRequest::decode(request).ok()?.kind? {
+        LeaderRequestKind::StatusQuery(options) => overview::answer(member, options),
+        LeaderRequestKind::ReadRecords(wanted) => send_records(member, &wanted),
+        LeaderRequestKind::ReadHistory(request) => crate::retained_history::send_chunk(member, request).await,
+        LeaderRequestKind::CommandsVersion(_) => Some(LeaderResponse {
+            kind: Some(LeaderResponseKind::CommandsVersion(COMMANDS_VERSION)),
+        }),
+        kind => leader.answer(kind.into()).await,
+    }
 }
 
 async fn send_reply(send: &mpsc::Sender<Bytes>, reply: ForwardReply) -> Option<()> {

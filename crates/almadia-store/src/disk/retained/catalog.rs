@@ -11,7 +11,7 @@ const FILE_BYTES_MIN: u64 = 4096;
 /// A file with all retained changes of the revisions `after + 1..=last`. Any later changes in it are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct HistoryFile {
-    pub(super) epoch: u64,
+    pub(super) series: u64,
     pub(super) after: Revision,
     pub(super) last: Revision,
     /// A time at which `after` was the current revision.
@@ -26,7 +26,7 @@ impl HistoryFile {
     /// The name has all fields, so that a start reads no file.
     pub(super) fn name(&self) -> String {
         let Self {
-            epoch,
+            series,
             after,
             last,
             start_ms,
@@ -34,7 +34,7 @@ impl HistoryFile {
             bytes,
         } = self;
         format!(
-            "{DIRECTORY}/{epoch}-{:019}-{:019}-{start_ms}-{end_ms}-{bytes}.seg",
+            "{DIRECTORY}/{series}-{:019}-{:019}-{start_ms}-{end_ms}-{bytes}.seg",
             after.0, last.0
         )
     }
@@ -43,7 +43,7 @@ impl HistoryFile {
         let mut fields = name.rsplit('/').next()?.strip_suffix(".seg")?.split('-');
         let mut next = || fields.next()?.parse::<i64>().ok();
         let file = Self {
-            epoch: next()?.cast_unsigned(),
+            series: next()?.cast_unsigned(),
             after: Revision(next()?),
             last: Revision(next()?),
             start_ms: next()?.cast_unsigned(),

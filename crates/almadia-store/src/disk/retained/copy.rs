@@ -25,7 +25,7 @@ const UNUSED_SHARE: u64 = 8;
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct HistoryChunkRequest {
     #[prost(uint64, tag = "1")]
-    epoch: u64,
+    series: u64,
     #[prost(int64, tag = "2")]
     revision: i64,
     #[prost(uint64, tag = "3")]
@@ -67,7 +67,7 @@ impl View {
             None => self.compacted,
         };
         (revision > self.retained_since()).then_some(HistoryChunkRequest {
-            epoch: self.retention.epoch,
+            series: self.retention.series,
             revision: revision.0,
             offset: 0,
         })
@@ -79,7 +79,7 @@ impl DiskStore {
     pub fn read_history_chunk(&self, request: &HistoryChunkRequest) -> Option<HistoryChunk> {
         let history = &self.history.as_ref()?.shared;
         let file = history.state().files.covering(Revision(request.revision));
-        let file = file.filter(|file| file.epoch == request.epoch)?;
+        let file = file.filter(|file| file.series == request.series)?;
         let len = file.bytes.checked_sub(request.offset)?;
         let mut data = vec![0; len.min(CHUNK_BLOCKS * self.options.block_bytes as u64) as usize];
         let read = open_whole(&*self.disk, &file.name(), file.bytes)
@@ -108,11 +108,11 @@ impl DiskStore {
             .history
             .as_mut()
             .ok_or_else(|| refusal("no history is retained"))?;
-        let is_current = history.adopt_epoch(view);
+        let is_current = history.adopt_series(view);
         let begun = history.incoming.take().filter(|_| request.offset > 0);
         let sent = HistoryFile::parse(&chunk.name)
             .filter(|sent| {
-                is_current && sent.epoch == view.retention.epoch && sent.after < last && last <= sent.last
+                is_current && sent.series == view.retention.series && sent.after < last && last <= sent.last
             })
             .ok_or_else(|| refusal("the file is not the requested one"))?;
         let needed_bytes = (history

@@ -66,7 +66,7 @@ impl DiskStore {
     pub fn open_retained_history(&mut self, store: &mut Store) -> Result<(), StorageError> {
         let (disk, view) = (self.disk.as_ref(), store.state());
         let mut state = HistoryState {
-            epoch: view.retention.epoch,
+            series: view.retention.series,
             ..HistoryState::default()
         };
         let (mut leftovers, mut has_changed) = (Vec::new(), false);
@@ -80,10 +80,10 @@ impl DiskStore {
                 last: found.last.min(view.revision),
                 ..found
             };
-            if file.epoch > state.epoch || file.after >= file.last {
+            if file.series > state.series || file.after >= file.last {
                 disk.remove(&found.name())?;
                 has_changed = true;
-            } else if file.epoch < state.epoch {
+            } else if file.series < state.series {
                 leftovers.push(found);
             } else {
                 if file != found {
@@ -122,7 +122,7 @@ impl DiskStore {
         if !history.shared.state().damaged.is_empty() {
             history.forget_missing_files();
         }
-        if history.adopt_epoch(view) {
+        if history.adopt_series(view) {
             history.trim(bytes_max, expired_before_ms(view, now_ms));
         }
     }
@@ -168,15 +168,15 @@ pub(super) fn expired_before_ms(view: &View, now_ms: u64) -> u64 {
 }
 
 impl HistoryDirectory {
-    /// Discards the history of earlier epochs. Returns false if `view` itself belongs to one.
-    pub(super) fn adopt_epoch(&mut self, view: &View) -> bool {
-        let (current, epoch) = (self.shared.state().epoch, view.retention.epoch);
-        if epoch > current {
+    /// Discards the history of earlier series. Returns false if `view` itself belongs to one.
+    pub(super) fn adopt_series(&mut self, view: &View) -> bool {
+        let (current, series) = (self.shared.state().series, view.retention.series);
+        if series > current {
             self.clear();
-            self.shared.state().epoch = epoch;
-            self.release_views(|pinned| pinned.view.retention.epoch < epoch);
+            self.shared.state().series = series;
+            self.release_views(|pinned| pinned.view.retention.series < series);
         }
-        epoch >= current
+        series >= current
     }
 
     fn clear(&mut self) {

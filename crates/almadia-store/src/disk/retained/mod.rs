@@ -34,8 +34,8 @@ pub(crate) struct RetainedHistory {
 
 #[derive(Debug, Default)]
 struct HistoryState {
-    /// The epoch of the policy that `files` and `written` belong to.
-    epoch: u64,
+    /// The series that `files` and `written` belong to.
+    series: u64,
     files: FileCatalog,
     /// The changes up to this revision are in files, or have been given up.
     written: Revision,
@@ -68,7 +68,7 @@ impl HistoryState {
 
     /// The file with the changes of `revision`, unless `view` has erased it.
     fn file_with(&self, view: &View, revision: Revision) -> Option<HistoryFile> {
-        (self.files.covering(revision)).filter(|file| file.epoch == view.retention.epoch)
+        (self.files.covering(revision)).filter(|file| file.series == view.retention.series)
     }
 }
 
@@ -96,7 +96,7 @@ impl View {
             return;
         };
         let mut state = history.state();
-        if state.epoch == self.retention.epoch && state.written >= until {
+        if state.series == self.retention.series && state.written >= until {
             return;
         }
         if state.pinned.len() == PINNED_VIEWS_MAX {

@@ -172,9 +172,9 @@ impl View {
         if let Some(file) = state.file_with(self, revision) {
             return Some((file.after, ChangeSource::File(file)));
         }
-        // A view from an earlier epoch has changes that were not to be retained.
+        // A view from an earlier series has changes that were not to be retained.
         let view =
-            (state.pinned_with(revision)).filter(|view| view.retention.epoch == self.retention.epoch)?;
+            (state.pinned_with(revision)).filter(|view| view.retention.series == self.retention.series)?;
         Some((
             view.compacted.max(self.retained_since()),
             ChangeSource::Pinned(view.clone()),

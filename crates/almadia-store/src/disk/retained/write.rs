@@ -59,7 +59,7 @@ impl DiskStore {
             return false;
         };
         let policy = view.retention.active();
-        let Some(policy) = history.adopt_epoch(view).then_some(policy).flatten() else {
+        let Some(policy) = history.adopt_series(view).then_some(policy).flatten() else {
             return false;
         };
         let mut step = WriteStep {
@@ -95,12 +95,12 @@ impl DiskStore {
 
 impl HistoryDirectory {
     fn note_written(&self, revision: Revision) {
-        let (epoch, written) = {
+        let (series, written) = {
             let mut state = self.shared.state();
             state.written = state.written.max(revision);
-            (state.epoch, state.written)
+            (state.series, state.written)
         };
-        self.release_views(|pinned| pinned.view.retention.epoch <= epoch && pinned.until <= written);
+        self.release_views(|pinned| pinned.view.retention.series <= series && pinned.until <= written);
     }
 }
 
@@ -218,7 +218,7 @@ impl WriteStep<'_> {
         let last = Revision(open.next.0.0 - 1);
         let end_ms = source.time_of_state(last).map_err(unreadable)?;
         let mut file = HistoryFile {
-            epoch: self.view.retention.epoch,
+            series: self.view.retention.series,
             after: open.after,
             last,
             start_ms: open.start_ms,
