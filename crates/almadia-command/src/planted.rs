@@ -241,6 +241,16 @@ bugs! {
         TombstonesDoNotFit = "tombstones-do-not-fit",
         /// The retained history claims the revisions that a snapshot has skipped.
         RetainedGapIgnored = "retained-gap-ignored",
+        /// A member claims the witness although its peer has taken over since their last common commit.
+        ClaimIgnoresTerm = "claim-ignores-term",
+        /// The holder of an earlier claim takes over without writing to the witness.
+        HolderSkipsCas = "holder-skips-cas",
+        /// A claim with an unknown outcome counts as won.
+        TimeoutIsSuccess = "timeout-is-success",
+        /// A deleted witness record is treated as one without a claim.
+        MissingRecordIsBlank = "missing-record-is-blank",
+        /// A disk of a pair is compared with the slower of the two, so a leader with a hung disk stays.
+        PairJudgedBySlower = "pair-judged-by-slower",
     }
 }
 

@@ -17,6 +17,7 @@ const SHARED: &[Row] = &[
     ("disk", ""),
     ("metrics", ""),
     ("pacing", ""),
+    ("witness", "command"),
     ("wal", "command disk"),
     ("store", "command disk"),
     ("identity", "command disk metrics wal store"),
@@ -30,13 +31,13 @@ const SHARED: &[Row] = &[
 /// The code that runs inside a member. It never imports [`TOOLS`].
 #[rustfmt::skip]
 const SERVER: &[Row] = &[
-    ("consensus", "command disk metrics pacing wal store"),
-    ("member", "command disk metrics pacing wal store identity consensus"),
+    ("consensus", "command disk metrics pacing witness wal store"),
+    ("member", "command disk metrics pacing witness wal store identity consensus"),
     ("server", "command disk metrics pacing wal store identity data-dir pem net consensus member"),
     ("etcd", "command metrics pacing store pem proto snapshot member"),
-    ("test-cluster", "command disk wal store identity consensus member"),
+    ("test-cluster", "command disk witness wal store identity consensus member"),
     ("test-server", "command disk store consensus member etcd"),
-    ("sim", "command model disk wal store identity consensus member etcd"),
+    ("sim", "command model disk witness wal store identity consensus member etcd"),
 ];
 
 /// The client commands. They never import [`SERVER`], so a change of the server does not rebuild them.
