@@ -191,7 +191,7 @@ class Release:
 
 
 # The highest cluster version of the program under test.
-LATEST_VERSION = 6
+LATEST_VERSION = 7
 
 RELEASES = [
     Release("060cd3b", 47000, verify_060cd3b, ["snapshot", "restore", str(HERE / "060cd3b/backup.almadia")]),

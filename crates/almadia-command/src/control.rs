@@ -20,8 +20,10 @@ impl ClusterVersion {
     pub const FALLING_BASELINE: Self = Self(5);
     /// Adds the policy for the retained history.
     pub const RETENTION: Self = Self(6);
+    /// Lets two voters attach a witness.
+    pub const WITNESS: Self = Self(7);
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::RETENTION;
+    pub const LATEST: Self = Self::WITNESS;
 }
 
 impl Default for ClusterVersion {

@@ -18,7 +18,7 @@ pub struct MemberInfo {
     #[prost(string, repeated, tag = "3")]
     pub client_urls: Vec<String>,
     /// Random ID of the data directory to which this member ID was assigned. It is 0 if unassigned, and for initial
-    /// members, which use the random ID as their member ID.
+    /// members, which use the random ID as their member ID, until they lose their vote in a takeover.
     #[prost(fixed64, tag = "4")]
     pub instance: u64,
     /// Whether the member was added as a voter and is promoted once it has caught up. Ignored after promotion.
@@ -36,6 +36,9 @@ pub struct WireMember {
     pub id: u64,
     #[prost(message, optional, tag = "2")]
     pub info: Option<MemberInfo>,
+    /// The ID of the attached witness, or 0.
+    #[prost(fixed64, tag = "3")]
+    pub witness: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -86,6 +89,7 @@ pub fn bootstrap_membership(members: &[(MemberId, MemberInfo)]) -> Bytes {
     let members = members.into_iter().map(|(id, info)| WireMember {
         id,
         info: Some(info.clone()),
+        witness: 0,
     });
     let members = members.collect();
     let stored = WireStored {

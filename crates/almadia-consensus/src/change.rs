@@ -6,7 +6,10 @@
 
 use crate::error::ConsensusStopped;
 use crate::membership::{self, ClusterMember};
-use crate::raft::{CommittedLeader, RaftMembership, RaftStoredMembership, TypeConfig, to_index, to_position};
+use crate::raft::{
+    CommittedLeader, RaftLogId, RaftMembership, RaftNode, RaftStoredMembership, TypeConfig, to_index,
+    to_position,
+};
 use crate::raft_handle::RaftHandle;
 use almadia_command::membership::MemberInfo;
 use almadia_command::planted::{Bug, planted};
@@ -20,7 +23,7 @@ use openraft::raft::Precondition;
 use openraft::{EntryPayload, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 
 /// The latest membership, committed or not, with replication progress if this member is the leader.
 #[derive(Clone, Debug)]
@@ -155,21 +158,97 @@ pub(crate) async fn propose(
     seen: &MembershipView,
     change: MemberChange,
 ) -> Result<LogIndex, ChangeError> {
+    let _changing = begin(handle, saved_term, changing, seen)?;
+    let (mut now, mut log_id) = (seen.stored.membership().clone(), *seen.stored.log_id());
+    if matches!(next_membership(&now, &change)?, MembershipUpdate::Replace(next) if must_detach(&now, &next))
+    {
+        let nodes = with_witness(&now, 0);
+        now = RaftMembership::new(now.get_joint_config().clone(), nodes.clone())
+            .expect("the voters are members");
+        log_id = Some(write(handle, seen.term, log_id, MembershipUpdate::Nodes(nodes)).await?);
+    }
+    let update = next_membership(&now, &change)?;
+    announce(handle, author, seen.term, &change).await?;
+    Ok(to_index(write(handle, seen.term, log_id, update).await?.index))
+}
+
+/// Attaches the witness `id` to the two voters of `seen`, or with 0, detaches it.
+pub(crate) async fn set_witness(
+    handle: &RaftHandle,
+    saved_term: Term,
+    changing: &Mutex<()>,
+    seen: &MembershipView,
+    id: u64,
+) -> Result<(), ChangeError> {
+    let _changing = begin(handle, saved_term, changing, seen)?;
+    let update = MembershipUpdate::Nodes(with_witness(seen.stored.membership(), id));
+    write(handle, seen.term, *seen.stored.log_id(), update)
+        .await
+        .map(drop)
+}
+
+/// One change at a time, so that each follows its own announcement, and none overtakes a new cluster version.
+fn begin<'a>(
+    handle: &RaftHandle,
+    saved_term: Term,
+    changing: &'a Mutex<()>,
+    seen: &MembershipView,
+) -> Result<MutexGuard<'a, ()>, ChangeError> {
     let again = |reason: &str| ChangeError::Again(reason.to_owned());
-    // One change at a time, so that each follows its own announcement, and none overtakes a new cluster version.
     let changing = changing.try_lock();
-    let _changing = changing.map_err(|_| again("the leader is changing the membership or the version"))?;
+    let changing = changing.map_err(|_| again("the leader is changing the membership or the version"))?;
     if handle.view().applied().1 < saved_term || seen.index > handle.progress().committed {
         return Err(again("earlier entries are not applied yet"));
     }
-    let update = next_membership(seen.stored.membership(), &change)?;
-    announce(handle, author, seen.term, &change).await?;
+    Ok(changing)
+}
+
+fn must_detach(now: &RaftMembership, next: &RaftMembership) -> bool {
+    let pair: BTreeSet<u64> = now
+        .nodes()
+        .filter(|(_, node)| node.witness != 0)
+        .map(|(id, _)| *id)
+        .collect();
+    let keeps_pair = pair.iter().all(|id| next.get_node(id).is_some());
+    almadia_witness::must_detach(
+        &pair,
+        [now.get_joint_config(), next.get_joint_config()],
+        keeps_pair,
+    )
+}
+
+/// Returns all members. The voters carry the witness `id`, and the others none.
+fn with_witness(membership: &RaftMembership, id: u64) -> BTreeMap<u64, RaftNode> {
+    let updated = |(member, node): (&u64, &RaftNode)| {
+        let witness = if membership.voter_ids().any(|voter| voter == *member) {
+            id
+        } else {
+            0
+        };
+        (
+            *member,
+            RaftNode {
+                witness,
+                ..node.clone()
+            },
+        )
+    };
+    membership.nodes().map(updated).collect()
+}
+
+/// Appends a membership after the one at `previous` as the leader of `term`, and waits until it is applied.
+async fn write(
+    handle: &RaftHandle,
+    term: Term,
+    previous: Option<RaftLogId>,
+    update: MembershipUpdate,
+) -> Result<RaftLogId, ChangeError> {
     let conditions = [
         Precondition::LastMembershipLogId {
-            last_membership_log_id: *seen.stored.log_id(),
+            last_membership_log_id: previous,
         },
         Precondition::CommittedLeaderId {
-            committed_leader_id: CommittedLeader::new(seen.term.0),
+            committed_leader_id: CommittedLeader::new(term.0),
         },
     ];
     let conditions = match planted(Bug::StaleRoster) {
@@ -184,14 +263,14 @@ pub(crate) async fn propose(
                 .append_membership(membership, payload, conditions)
                 .await
         }
-        // The only way to change a member's name and addresses. It takes one entry too, since the voters do not change.
-        MembershipUpdate::Info(id, info) => {
-            let changes = ChangeMembers::SetNodes(BTreeMap::from([(id, info)]));
+        // The only way to change a member's attributes. It takes one entry too, since the voters do not change.
+        MembershipUpdate::Nodes(nodes) => {
+            let changes = ChangeMembers::SetNodes(nodes);
             handle.raft.change_membership_if(changes, true, conditions).await
         }
     };
     match written {
-        Ok(response) => Ok(to_index(response.log_id.index)),
+        Ok(response) => Ok(response.log_id),
         Err(RaftError::Fatal(error)) => Err(ConsensusStopped(error.to_string()).into()),
         Err(RaftError::APIError(error)) => Err(to_change_error(error)),
     }
@@ -224,12 +303,12 @@ async fn announce(
 /// The membership to write for a change.
 enum MembershipUpdate {
     Replace(RaftMembership),
-    Info(u64, MemberInfo),
+    Nodes(BTreeMap<u64, RaftNode>),
 }
 
 fn next_membership(now: &RaftMembership, change: &MemberChange) -> Result<MembershipUpdate, ChangeError> {
     let sets = now.get_joint_config();
-    let mut members: BTreeMap<u64, MemberInfo> = now.nodes().map(|(id, info)| (*id, info.clone())).collect();
+    let mut members: BTreeMap<u64, RaftNode> = now.nodes().map(|(id, node)| (*id, node.clone())).collect();
     let mut voters: BTreeSet<u64> = match (sets.as_slice(), change) {
         ([voters], _) => voters.clone(),
         ([before @ .., voters], MemberChange::Settle) => {
@@ -259,7 +338,7 @@ fn next_membership(now: &RaftMembership, change: &MemberChange) -> Result<Member
         }
         MemberChange::Add(id, info) => {
             assert!(!members.contains_key(&id.0), "member IDs are never reused");
-            members.insert(id.0, info.clone());
+            members.insert(id.0, info.clone().into());
         }
         MemberChange::Remove(id) => {
             voters.remove(&id.0);
@@ -279,11 +358,11 @@ fn next_membership(now: &RaftMembership, change: &MemberChange) -> Result<Member
             voters.insert(id.0);
         }
         MemberChange::SetInfo(id, info) => {
-            assert!(
-                members.contains_key(&id.0),
-                "only an existing member can be updated"
-            );
-            return Ok(MembershipUpdate::Info(id.0, info.clone()));
+            let mut node = members
+                .remove(&id.0)
+                .expect("only an existing member can be updated");
+            node.info = info.clone();
+            return Ok(MembershipUpdate::Nodes(BTreeMap::from([(id.0, node)])));
         }
     }
     assert!(!voters.is_empty(), "the last voter is never removed");
@@ -292,7 +371,7 @@ fn next_membership(now: &RaftMembership, change: &MemberChange) -> Result<Member
 
 fn replace_membership(
     voters: Vec<BTreeSet<u64>>,
-    members: BTreeMap<u64, MemberInfo>,
+    members: BTreeMap<u64, RaftNode>,
 ) -> Result<MembershipUpdate, ChangeError> {
     RaftMembership::new(voters, members)
         .map(MembershipUpdate::Replace)

@@ -6,7 +6,7 @@
 //! Other tasks should wait on these channels: openraft's server metrics change with every message from the leader.
 
 use crate::metrics::RaftMetrics;
-use crate::raft::{TypeConfig, to_position};
+use crate::raft::{TypeConfig, WITNESS_CANDIDATE, to_position};
 use crate::saved_term::SavedTerm;
 use crate::state_machine::Raft;
 use almadia_command::{LogIndex, MemberId, Term};
@@ -151,7 +151,10 @@ fn status_of(metrics: &openraft::metrics::RaftServerMetrics<TypeConfig>) -> Raft
             ServerState::Follower | ServerState::Shutdown => Role::Follower,
         },
         term: Term(metrics.vote.leader_id.term),
-        leader: metrics.current_leader.map(MemberId),
+        leader: metrics
+            .current_leader
+            .filter(|id| *id != WITNESS_CANDIDATE)
+            .map(MemberId),
         membership: to_position(metrics.membership_config.log_id().as_ref()).0,
     }
 }

@@ -50,7 +50,7 @@
 //! (peers; their frames in `wire/`) → `elections.rs`, `read_index.rs`, `leader_lease.rs`, `purge_guard.rs`,
 //! `transfer.rs`, `rollback.rs` (one guarantee each) →
 //! `liveness/` and `health_monitor.rs` (slow disks and links) → `clock/` and `cluster_version/` (the time and the version in the
-//! log).
+//! log) → `witness/` (failover with two voters).
 
 mod applier;
 mod back_pressure;
@@ -97,6 +97,7 @@ mod storage_thread;
 mod transfer;
 mod voters;
 mod wire;
+mod witness;
 
 pub use almadia_command::membership::{BOOTSTRAP_POSITION, MemberInfo, bootstrap_membership};
 pub use applier::{AppliedBatch, ApplyPace, ApplySink, ApplyThread, OwnOutcome};
@@ -125,3 +126,4 @@ pub use settings::Settings;
 pub use sole_voter::SoleVoter;
 pub use storage_thread::{NewestView, StorageHandle, StorageStopped};
 pub use wire::inspect::{brings_own_term, vote_given, vote_question};
+pub use witness::WitnessOptions;

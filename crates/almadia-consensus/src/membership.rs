@@ -2,7 +2,7 @@
 //!
 //! The membership entry in the log is the single source of truth for the members, their names and their addresses.
 
-use crate::raft::{RaftMembership, RaftStoredMembership, from_position, to_position};
+use crate::raft::{RaftMembership, RaftNode, RaftStoredMembership, from_position, to_position};
 use almadia_command::membership::{MemberInfo, WireMember, WireMembership, WireStored, WireVoters};
 use almadia_command::{LogIndex, MemberId, Term};
 use bytes::Bytes;
@@ -43,9 +43,10 @@ fn to_wire(membership: &RaftMembership) -> WireMembership {
             .collect(),
         members: membership
             .nodes()
-            .map(|(id, info)| WireMember {
+            .map(|(id, node)| WireMember {
                 id: *id,
-                info: Some(info.clone()),
+                info: Some(node.info.clone()),
+                witness: node.witness,
             })
             .collect(),
     }
@@ -57,10 +58,18 @@ fn from_wire(wire: WireMembership) -> Result<RaftMembership, BadMembership> {
         .into_iter()
         .map(|voters| voters.ids.into_iter().collect())
         .collect();
-    let members: BTreeMap<u64, MemberInfo> = wire
+    let members: BTreeMap<u64, RaftNode> = wire
         .members
         .into_iter()
-        .map(|member| (member.id, member.info.unwrap_or_default()))
+        .map(|WireMember { id, info, witness }| {
+            (
+                id,
+                RaftNode {
+                    info: info.unwrap_or_default(),
+                    witness,
+                },
+            )
+        })
         .collect();
     RaftMembership::new(voters, members).map_err(|error| BadMembership(error.to_string()))
 }
@@ -101,7 +110,7 @@ pub fn read_membership_entry(bytes: &Bytes, checksum: u32) -> Result<MembershipE
         voters: membership.get_joint_config().iter().map(set).collect(),
         members: membership
             .nodes()
-            .map(|(id, info)| (MemberId(*id), info.clone()))
+            .map(|(id, node)| (MemberId(*id), node.info.clone()))
             .collect(),
     })
 }
@@ -155,7 +164,7 @@ pub fn list(membership: &RaftMembership) -> Vec<ClusterMember> {
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     membership
         .nodes()
-        .map(|(id, info)| ClusterMember {
+        .map(|(id, RaftNode { info, .. })| ClusterMember {
             id: MemberId(*id),
             info: info.clone(),
             is_learner: !voters.contains(id) && !info.voter_to_be,
@@ -170,9 +179,11 @@ mod tests {
     use proptest::prelude::*;
 
     fn sample() -> RaftMembership {
-        let info = |name: &str| MemberInfo {
-            name: name.to_owned(),
-            ..MemberInfo::default()
+        let info = |name: &str| {
+            RaftNode::from(MemberInfo {
+                name: name.to_owned(),
+                ..MemberInfo::default()
+            })
         };
         let members = BTreeMap::from([(1, info("a")), (2, info("b")), (3, info("c"))]);
         RaftMembership::new(vec![BTreeSet::from([1, 2])], members).unwrap()
@@ -199,8 +210,7 @@ mod tests {
     #[test]
     fn stored_membership_records_removed_members() {
         let at = |index, ids: &[u64]| {
-            let members: BTreeMap<u64, MemberInfo> =
-                ids.iter().map(|id| (*id, MemberInfo::default())).collect();
+            let members: BTreeMap<u64, RaftNode> = ids.iter().map(|id| (*id, RaftNode::default())).collect();
             let voters = vec![ids.iter().copied().collect()];
             RaftStoredMembership::new(
                 from_position(LogIndex(index), Term(1)),
@@ -220,7 +230,7 @@ mod tests {
     #[test]
     fn removed_member_list_is_bounded() {
         let alone = |id: u64| {
-            let members = BTreeMap::from([(id, MemberInfo::default())]);
+            let members = BTreeMap::from([(id, RaftNode::default())]);
             RaftStoredMembership::new(
                 from_position(LogIndex(id), Term(1)),
                 RaftMembership::new(vec![BTreeSet::from([id])], members).unwrap(),
@@ -235,7 +245,7 @@ mod tests {
     #[test]
     fn restore_and_bootstrap_encode_identical_membership() {
         let members = [2, 1].map(|id| (MemberId(id), MemberInfo::default()));
-        let nodes = BTreeMap::from(members.clone().map(|(id, info)| (id.0, info)));
+        let nodes = BTreeMap::from(members.clone().map(|(id, info)| (id.0, RaftNode::from(info))));
         let membership = RaftMembership::new(vec![BTreeSet::from([1, 2])], nodes).unwrap();
         let stored = RaftStoredMembership::new(from_position(LogIndex(1), Term(0)), membership);
         let restored = almadia_command::membership::bootstrap_membership(&members);

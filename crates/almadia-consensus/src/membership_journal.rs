@@ -29,6 +29,8 @@ fn describe_update(old: &ClusterMember, new: &ClusterMember) -> Option<String> {
     let (member, before, after) = (name(new), &old.info, &new.info);
     if new.votes && !old.votes {
         Some(format!("promote {member} to voter"))
+    } else if old.votes && !new.votes {
+        Some(format!("suspend the vote of {member} after a takeover"))
     } else if after.peer_urls != before.peer_urls {
         Some(format!(
             "set the peer URLs of {member} to {}",

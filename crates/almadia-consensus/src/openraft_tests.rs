@@ -1,5 +1,7 @@
 //! Tests what this crate relies on in openraft, in virtual time.
 
+mod takeover;
+
 use crate::applier::{AppliedBatch, Applier, ApplySink};
 use crate::entry::to_entry;
 use crate::inbound::{install, to_snapshot};
@@ -143,10 +145,14 @@ async fn snapshot(keeper: &StorageHandle, index: u64, term: u64) -> RaftSnapshot
 
 /// Starts openraft on real storage. The member has voted for member 3 in term 1 but has not seen the election result.
 async fn start(peers: MockPeers) -> (Raft, StorageHandle) {
+    start_on(wal(), peers).await
+}
+
+async fn start_on(wal: Wal, peers: impl PeerNetwork) -> (Raft, StorageHandle) {
     let (keeper, store) = empty_store();
     let keeper = StorageHandle::spawn_slow(keeper, || JOB_TIME);
     let liveness = Arc::new(Liveness::new(Settings::default()));
-    let (log, machine, view) = storage(store, keeper.clone(), None);
+    let (log, machine, view) = storage(wal, store, keeper.clone(), None);
     let state = OutboundSnapshotSource {
         keeper: keeper.clone(),
         newest: NewestView::new(move || view.load_full()),
@@ -167,6 +173,7 @@ async fn start(peers: MockPeers) -> (Raft, StorageHandle) {
 }
 
 fn storage(
+    wal: Wal,
     store: Store,
     keeper: StorageHandle,
     file_runtime: Option<Handle>,
@@ -179,10 +186,7 @@ fn storage(
         Arc::default(),
         liveness.clone(),
     );
-    let reader = LogReader {
-        wal: wal(),
-        file_runtime,
-    };
+    let reader = LogReader { wal, file_runtime };
     let (machine, view) = StateMachine::new(applier, reader.clone(), keeper, Handle::current()).unwrap();
     let checkpoint = machine.newest_checkpoint();
     let log = LogStorage::new(reader, checkpoint, Default::default(), Arc::default(), liveness);
@@ -191,13 +195,23 @@ fn storage(
 
 fn log_storage(file_runtime: Option<Handle>) -> LogStorage {
     let (keeper, store) = empty_store();
-    storage(store, StorageHandle::spawn_inline(keeper), file_runtime).0
+    storage(wal(), store, StorageHandle::spawn_inline(keeper), file_runtime).0
+}
+
+fn open_wal(disk: MemDisk) -> Wal {
+    let mut options = almadia_wal::Options::new(Box::new(|| 7), Box::new(|_| {}));
+    options.tail_bytes_max = 2 * size_of::<almadia_wal::Entry>();
+    let (wal, mut writer, _) = Wal::open(Arc::new(disk), options).unwrap();
+    tokio::spawn(async move {
+        while writer.step().is_ok() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    });
+    wal
 }
 
 fn wal() -> Wal {
-    let mut options = almadia_wal::Options::new(Box::new(|| 7), Box::new(|_| {}));
-    options.tail_bytes_max = 2 * size_of::<almadia_wal::Entry>();
-    let (wal, mut writer, _) = Wal::open(Arc::new(MemDisk::new()), options).unwrap();
+    let wal = open_wal(MemDisk::new());
     let first = RaftEntry {
         log_id: log_id(1, 0),
         payload: EntryPayload::Membership(decode_stored(&membership()).unwrap().membership().clone()),
@@ -209,11 +223,6 @@ fn wal() -> Wal {
     let entries = std::iter::once(first).chain((2..=LAST_INDEX).map(blank));
     wal.save_vote(to_vote(&vote(1, 3, false)), Box::new(drop));
     wal.append(entries.map(|entry| to_entry(&entry)).collect(), Box::new(drop));
-    tokio::spawn(async move {
-        while writer.step().is_ok() {
-            sleep(Duration::from_millis(1)).await;
-        }
-    });
     wal
 }
 

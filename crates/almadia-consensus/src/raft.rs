@@ -24,12 +24,12 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type D = Payload;
     type R = ();
     type NodeId = u64;
-    type Node = MemberInfo;
+    type Node = RaftNode;
     type Term = u64;
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
     type Membership = RaftMembership;
-    type MembershipEdit = openraft::impls::ChangeMembers<u64, MemberInfo>;
+    type MembershipEdit = openraft::impls::ChangeMembers<u64, RaftNode>;
     type Payload = EntryPayload<Payload, RaftMembership>;
     type Entry = openraft::Entry<CommittedLeader, Self::Payload>;
     type AsyncRuntime = crate::rng::Runtime;
@@ -48,10 +48,27 @@ pub type MetricsReceiver = openraft::type_config::alias::WatchReceiverOf<TypeCon
 pub type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
 pub type RaftLogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub type RaftVote = openraft::type_config::alias::VoteOf<TypeConfig>;
-pub type RaftMembership = openraft::Membership<u64, MemberInfo>;
+pub type RaftMembership = openraft::Membership<u64, RaftNode>;
 pub type RaftStoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub type RaftSnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub type CommittedLeader = <leader_id_std::LeaderId<u64, u64> as openraft::vote::RaftLeaderId>::Committed;
+
+/// The candidate for which a member votes when it takes over. It is no member, and never counts as a leader.
+pub const WITNESS_CANDIDATE: u64 = u64::MAX;
+
+/// A member as openraft stores it in a membership.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RaftNode {
+    pub info: MemberInfo,
+    /// The ID of the attached witness on both members of a pair, and otherwise 0.
+    pub witness: u64,
+}
+
+impl From<MemberInfo> for RaftNode {
+    fn from(info: MemberInfo) -> Self {
+        Self { info, witness: 0 }
+    }
+}
 
 /// A proposal as an openraft entry payload.
 #[derive(Clone, Debug)]

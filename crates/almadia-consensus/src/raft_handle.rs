@@ -91,6 +91,21 @@ impl RaftHandle {
             .collect()
     }
 
+    /// The last entry that a member has persisted, as far as this leader knows.
+    pub(crate) fn match_index(&self, member: MemberId) -> LogIndex {
+        let found = self.replicated().into_iter().find(|(id, _)| *id == member);
+        found.map_or(LogIndex(0), |(_, index)| index)
+    }
+
+    /// Whether a member has recently reported that it could become the sole voter.
+    pub(crate) fn can_take_over(&self, id: u64) -> bool {
+        let report = match id == self.own.0 {
+            true => self.liveness.witness.own(),
+            false => self.liveness.witness.of(id, self.liveness.lease),
+        };
+        report.is_some_and(|report| report.can_take_over)
+    }
+
     pub(crate) fn members(&self) -> Vec<ClusterMember> {
         let metrics = self.raft.metrics();
         let membership = metrics.borrow_watched().membership_config.clone();

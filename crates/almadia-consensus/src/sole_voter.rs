@@ -3,7 +3,7 @@
 //! This bypasses Raft's safety rules. The caller must ensure that the member never contacts its former peers again.
 
 use crate::membership;
-use crate::raft::RaftMembership;
+use crate::raft::{RaftMembership, RaftNode};
 use almadia_command::membership::MemberInfo;
 use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Term};
@@ -35,8 +35,7 @@ impl SoleVoter {
         let mut info = stored
             .membership()
             .get_node(&own.0)
-            .cloned()
-            .unwrap_or(configured);
+            .map_or(configured, |node| node.info.clone());
         let (index, term) = view.applied();
         let mut next = index.next();
         while wal.last().is_some_and(|last| next <= last.index) {
@@ -48,7 +47,7 @@ impl SoleVoter {
                 if entry.kind == EntryKind::Membership {
                     let members =
                         membership::decode(&entry.data, entry.checksum).map_err(io::Error::other)?;
-                    info = members.get_node(&own.0).cloned().unwrap_or(info);
+                    info = members.get_node(&own.0).map_or(info, |node| node.info.clone());
                 }
             }
         }
@@ -82,7 +81,7 @@ impl SoleVoter {
         };
         wal.save_vote(vote, Box::new(drop));
         let voters = vec![BTreeSet::from([self.own.0])];
-        let members = RaftMembership::new(voters, BTreeMap::from([(self.own.0, self.info)]));
+        let members = RaftMembership::new(voters, BTreeMap::from([(self.own.0, RaftNode::from(self.info))]));
         let (data, _) = membership::encode(&members.expect("the voter is a member"));
         let entry = Entry::new(last.index.next(), term, EntryKind::Membership, data);
         let id = entry.log_id();

@@ -4,8 +4,10 @@ use crate::liveness::{
     HeartbeatResponse, PeerHealth, QuorumHealth, Resources, Voter, is_majority, majority_bound,
 };
 use crate::raft_handle::RaftHandle;
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Term};
 use openraft::async_runtime::WatchReceiver;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Returns the best transfer target, preferring healthy voters and then the most up-to-date log. Priority breaks ties
@@ -45,10 +47,20 @@ pub(crate) fn responsive_voters(handle: &RaftHandle, term: Term) -> Vec<Voter> {
 
 pub(crate) fn has_healthy_majority_of_peers(handle: &RaftHandle, term: Term) -> bool {
     let membership = handle.raft.metrics().borrow_watched().membership_config.clone();
-    is_majority(membership.membership().get_joint_config(), |id| {
+    can_serve(handle, membership.membership().get_joint_config(), |id| {
         let response = handle.last_heartbeat(id, term);
         response.is_some_and(|response| !reported_health(&response).is_stalled)
     })
+}
+
+/// Whether the voters that satisfy `counts` could serve without the others: as a majority, or by a takeover.
+fn can_serve(handle: &RaftHandle, voters: &[BTreeSet<u64>], counts: impl Fn(u64) -> bool) -> bool {
+    is_majority(voters, &counts) || able_to_take_over(handle, voters).any(counts)
+}
+
+fn able_to_take_over(handle: &RaftHandle, voters: &[BTreeSet<u64>]) -> impl Iterator<Item = u64> {
+    let is_able = |id: &u64| handle.can_take_over(*id) && !Mutant::PairJudgedBySlower.is_planted();
+    voters.iter().flatten().copied().filter(is_able)
 }
 
 /// Whether this member leads, and has a majority only with a voter that is [backlogged](PeerHealth::is_backlogged).
@@ -81,14 +93,16 @@ pub(crate) fn update_quorum_health(handle: &RaftHandle, term: Term, resources: R
         true => Some((own, Duration::ZERO)),
         false => (handle.last_heartbeat(id, term)).map(|last| (reported_health(&last), last.round_trip())),
     };
-    let sync_latency = majority_bound(voters, |id| Some(measured(id)?.0.sync_latency));
+    let latency_of = |id| Some(measured(id)?.0.sync_latency);
+    let alone = able_to_take_over(handle, voters).filter_map(latency_of);
+    let sync_latency = alone.chain(majority_bound(voters, latency_of)).min();
     let round_trip = majority_bound(voters, |id| Some(measured(id)?.1));
     let has_capacity = |(health, _): (PeerHealth, _)| !health.lacks_capacity && !health.is_stalled;
     if let (Some(sync_latency), Some(round_trip)) = (sync_latency, round_trip) {
         handle.liveness.set_quorum(QuorumHealth {
             sync_latency,
             round_trip,
-            has_capacity: is_majority(voters, |id| measured(id).is_some_and(has_capacity)),
+            has_capacity: can_serve(handle, voters, |id| measured(id).is_some_and(has_capacity)),
         });
     }
 }

@@ -15,8 +15,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// The newest supported peer protocol version. All versions use the same messages. Version 2 adds support for log
 /// entries and snapshots of [`ClusterVersion::HISTORY`], version 3 for [`ClusterVersion::QUOTA_ALLOWANCE`],
-/// version 4 for [`ClusterVersion::FALLING_BASELINE`], and version 5 for [`ClusterVersion::RETENTION`].
-pub const PROTOCOL_VERSION: u16 = 5;
+/// version 4 for [`ClusterVersion::FALLING_BASELINE`], version 5 for [`ClusterVersion::RETENTION`], and version 6 for
+/// [`ClusterVersion::WITNESS`].
+pub const PROTOCOL_VERSION: u16 = 6;
 
 /// The oldest supported peer protocol version.
 pub const PROTOCOL_VERSION_MIN: u16 = 1;
@@ -260,8 +261,10 @@ pub(crate) fn protocol_version_min(cluster_version: ClusterVersion, lane: u8) ->
         3
     } else if cluster_version < ClusterVersion::RETENTION {
         4
-    } else {
+    } else if cluster_version < ClusterVersion::WITNESS {
         5
+    } else {
+        6
     }
 }
 

@@ -92,6 +92,7 @@ impl Member {
         writer.gauge("almadia_cluster_version", "The cluster version that this member has applied.", u64::from(versions.version.0));
         writer.gauge("almadia_max_cluster_version", "The highest cluster version that this member agrees to: the value of --max-cluster-version.", u64::from(versions.version_max.0));
         writer.gauge("almadia_cluster_clock_offset_seconds", "Offset in seconds of this member's clock from the cluster clock; negative if this member's clock is behind. 0 until the member has received the cluster's time.", self.consensus().clock().offset_ms().unwrap_or(0) as f64 / 1000.0);
+        self.write_witness(writer);
         for problem in HealthProblem::ALL {
             writer.gauge_of("almadia_health_problem", "Whether this member has the given health problem while a majority of members does not (1 or 0).", &[("problem", problem.name())], health.problem == Some(*problem));
         }

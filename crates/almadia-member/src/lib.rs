@@ -39,12 +39,14 @@ mod stats;
 mod storage;
 mod versions;
 mod waiters;
+mod witness;
 
 pub use admission::SubmitError;
 pub use almadia_consensus::{BackgroundJob, BackgroundScheduler, Urgency};
 pub use almadia_consensus::{ClusterClock, ClusterVersionStatus, WallClock};
 pub use almadia_consensus::{ClusterMember, Health, HealthProblem, LeaderState, MemberInfo, Role, Settings};
 pub use almadia_identity::Phase;
+pub use almadia_witness::{WitnessState, WitnessStatus, WitnessStore};
 pub use database_size::{DatabaseSize, DefragmentError};
 pub use fair_queue::ClientId;
 pub use leader::LeaderRequestError;

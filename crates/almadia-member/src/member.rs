@@ -448,6 +448,10 @@ impl Member {
 
     /// Transfers leadership if this member is the leader, and continues as a follower.
     pub async fn resign(&self) {
+        self.inner.consensus.resign_with(self.transfer_leadership()).await;
+    }
+
+    async fn transfer_leadership(&self) {
         if self.is_surplus() {
             // Consensus does that by itself and knows the best successor: other members may be about to leave, too.
             let mut standing = self.standing();

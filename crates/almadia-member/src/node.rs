@@ -29,11 +29,14 @@ use crate::name_pattern::MemberNamePattern;
 use crate::start::MemberOptions;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterVersion, GroupId};
-use almadia_consensus::{BatchDelay, ConsensusStopped, PeerNetwork, Settings, StartOptions, WallClock};
+use almadia_consensus::{
+    BatchDelay, ConsensusStopped, PeerNetwork, Settings, StartOptions, WallClock, WitnessOptions,
+};
 use almadia_disk::{Disk, DiskError};
 use almadia_identity::{Identity, IdentityError};
 use almadia_store::disk::StorageError;
 use almadia_wal::WalError;
+use almadia_witness::WitnessStore;
 use force_new_cluster::ForcedRecovery;
 use std::io;
 use std::pin::Pin;
@@ -205,6 +208,7 @@ pub struct OpenedNode {
     published_name: Option<String>,
     start_options: StartOptions,
     is_read_replica: bool,
+    witness: Option<Arc<dyn WitnessStore>>,
 }
 
 /// A starting member that accepts peer connections and is bootstrapping or joining a cluster.
@@ -269,6 +273,13 @@ impl OpenedNode {
     #[must_use]
     pub fn with_apply_runtime(mut self, runtime: Handle) -> Self {
         self.start_options.apply_runtime = Some(runtime);
+        self
+    }
+
+    /// Sets `--witness`, with which either of two voters can continue alone.
+    #[must_use]
+    pub fn with_witness(mut self, store: Arc<dyn WitnessStore>) -> Self {
+        self.witness = Some(store);
         self
     }
 
@@ -355,6 +366,8 @@ impl JoiningNode {
             network: self.network,
             consensus_runtime: options.consensus_runtime,
         };
+        let witness = self.opened.witness;
+        start_options.witness = witness.map(|store| WitnessOptions::new(store, identity.cluster, random));
         start_options.apply_pace = storage.apply_pace();
         let checkpoint_bytes = storage.checkpoint_bytes().unwrap_or(CHECKPOINT_BYTES);
         let member = Member::start_with(parts, start_options, checkpoint_bytes).await?;
@@ -454,6 +467,7 @@ impl Node {
             published_name: None,
             start_options: StartOptions::default(),
             is_read_replica: false,
+            witness: None,
         })
     }
 

@@ -8,6 +8,7 @@ use almadia_disk::{Disk, MemDisk, SplitDisk};
 use almadia_identity::{Identity, InitialMember};
 use almadia_member::node::{ForceNewCluster, Node, NodeError, NodeOptions, PeerIdentity, Random};
 use almadia_member::{LeaderState, Limits, Member, WallClock};
+use almadia_witness::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,6 +21,8 @@ pub struct TestCluster {
     disks: BTreeMap<MemberId, MemDisk>,
     /// The WAL disks of members with `--wal-dir`.
     pub wal_disks: BTreeMap<MemberId, MemDisk>,
+    /// Each member's `--witness`, effective from its next start.
+    pub witnesses: BTreeMap<MemberId, MemoryStore>,
     random: Random,
     /// Each member's limits at its next start.
     limits: Mutex<BTreeMap<MemberId, Limits>>,
@@ -46,6 +49,7 @@ impl TestCluster {
             members: Arc::default(),
             disks,
             wal_disks: BTreeMap::new(),
+            witnesses: BTreeMap::new(),
             random: random(),
             limits: Mutex::default(),
             versions_max: Mutex::default(),
@@ -172,6 +176,9 @@ impl TestCluster {
         }
         if let Some(clock) = self.wall_clocks.lock().unwrap().get(&id) {
             opened = opened.with_wall_clock(clock.clone());
+        }
+        if let Some(store) = self.witnesses.get(&id) {
+            opened = opened.with_witness(Arc::new(store.clone()));
         }
         let identity = opened.peer_identity().clone();
         self.identities.lock().unwrap().insert(id, identity);

@@ -13,6 +13,7 @@ use almadia_member::Member;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::name_pattern::MemberNamePattern;
 use almadia_member::node::{JoiningNode, Node, NodeOptions, PeerAcceptor, PeerIdentity, Random, StopReason};
+use almadia_witness::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -71,6 +72,8 @@ fn route(table: &SharedProcessTable, run: ProcessId, to: &PeerAddress, lane: Lan
 
 /// The pods of one self-managed cluster.
 pub struct PodCluster {
+    /// The `--witness` of the pods that start from now on.
+    pub witness: Option<MemoryStore>,
     table: SharedProcessTable,
     network: Network,
     /// The volume of each pod, by ordinal.
@@ -88,6 +91,7 @@ impl PodCluster {
     /// Creates a cluster with the given number of initial members, without starting them.
     pub fn new(founders: u32) -> Self {
         Self {
+            witness: None,
             table: SharedProcessTable::default(),
             network: Network::default(),
             disks: BTreeMap::new(),
@@ -153,7 +157,10 @@ impl PodCluster {
             table.next
         };
         let opened = Node::open(options, Arc::new(disk), self.random.clone());
-        let opened = opened.map_err(|error| error.to_string())?;
+        let mut opened = opened.map_err(|error| error.to_string())?;
+        if let Some(store) = &self.witness {
+            opened = opened.with_witness(Arc::new(store.clone()));
+        }
         let opened = opened.with_read_replica(ordinal >= REPLICA);
         let identity = opened.peer_identity().clone();
         let table = self.table.clone();

@@ -44,6 +44,11 @@ impl Consensus {
         seen: &MembershipView,
         change: MemberChange,
     ) -> Result<LogIndex, ChangeError> {
+        if let (MemberChange::GiveVote(id), Some(witness)) = (&change, &self.witness)
+            && witness.delays_promotion_of(*id)
+        {
+            return Err(ChangeError::Again("the member has not recovered yet".to_owned()));
+        }
         let lock = &self.versions.changing;
         // Boxed, because openraft's future is deeply nested.
         change::propose(&self.handle, self.saved_term(), lock, author, seen, change)

@@ -5,6 +5,7 @@
 mod backlog;
 mod leadership;
 mod members;
+mod pair;
 mod status;
 
 use crate::applier::{Applier, ApplyPace, ApplySink};
@@ -27,7 +28,7 @@ use crate::log_storage::LogStorage;
 use crate::metrics::RaftMetrics;
 use crate::network::{Lane, PeerAddress, PeerNetwork, Pipe};
 use crate::outbound::{self, OutboundSnapshotSource, PeerClientFactory};
-use crate::raft::{RejectionSink, from_index};
+use crate::raft::{RaftNode, RejectionSink, from_index};
 use crate::raft_handle::RaftHandle;
 use crate::read_index::ReadIndexService;
 use crate::replay;
@@ -35,6 +36,7 @@ use crate::saved_term::SavedTerm;
 use crate::settings::Settings;
 use crate::state_machine::{CheckpointWriter, StateMachine};
 use crate::storage_thread::{NewestView, StorageHandle};
+use crate::witness::{Witness, WitnessOptions};
 use almadia_command::membership::MemberInfo;
 use almadia_command::{ClusterVersion, LogIndex, MemberId, Proposal, Term};
 use almadia_store::{Store, View};
@@ -81,6 +83,8 @@ pub struct StartOptions {
     pub apply_pace: Option<ApplyPace>,
     /// How long a batch of writes may wait for further writes.
     pub batch_delay: BatchDelay,
+    /// Lets either of two voters continue alone. The default is none.
+    pub witness: Option<WitnessOptions>,
 }
 
 impl Default for StartOptions {
@@ -91,6 +95,7 @@ impl Default for StartOptions {
             apply_runtime: None,
             apply_pace: None,
             batch_delay: BatchDelay::default(),
+            witness: None,
         }
     }
 }
@@ -117,6 +122,7 @@ pub struct Consensus {
     rejects_entries: Arc<watch::Sender<bool>>,
     lease: LeaderLease,
     vote_delay: RestartVoteDelay,
+    witness: Option<Arc<Witness>>,
 }
 
 impl Consensus {
@@ -147,7 +153,9 @@ impl Consensus {
             if let Some(wall_clock) = options.wall_clock.clone() {
                 liveness.clock.set_wall_clock(wall_clock);
             }
-            let consensus = Self::assemble(parts, liveness, options).await?;
+            let witness = options.witness.clone();
+            let mut consensus = Self::assemble(parts, liveness, options).await?;
+            consensus.witness = witness.map(|options| consensus.start_witness(options));
             let handle = &consensus.handle;
             tokio::spawn(clock_sync::run(handle.clone(), consensus.ticker));
             tokio::spawn(consensus.versions.clone().run());
@@ -191,6 +199,9 @@ impl Consensus {
         );
         let read_links = outbound.read_links();
         let raft = replay::start_raft(own, settings, outbound, (log, machine), &liveness).await?;
+        if let Some(witness) = &options.witness {
+            witness.check_start(&raft, own, &view.load_full()).await?;
+        }
         elections::campaign_after(&raft, own, voted, vote_delay);
         let term = saved_term.clone();
         let lease = LeaderLease::new(own, &raft, announced.clone(), term, liveness.clone());
@@ -224,6 +235,7 @@ impl Consensus {
             rejects_entries: Arc::new(watch::channel(false).0),
             lease,
             vote_delay,
+            witness: None,
         })
     }
 
@@ -258,8 +270,10 @@ impl Consensus {
         if members.is_empty() || self.handle.raft.is_initialized().await.map_err(ended)? {
             return Ok(());
         }
-        let members: BTreeMap<u64, MemberInfo> =
-            members.iter().map(|(id, info)| (id.0, info.clone())).collect();
+        let members: BTreeMap<u64, RaftNode> = members
+            .iter()
+            .map(|(id, info)| (id.0, info.clone().into()))
+            .collect();
         match self.handle.raft.initialize(members).await {
             Ok(()) => Ok(()),
             // A leader has already replicated its entries to this member.
@@ -474,6 +488,9 @@ impl Consensus {
         // This channel closes when openraft stops.
         let mut status = self.raft_status.clone();
         while status.changed().await.is_ok() {}
+        if let Some(fatal) = self.witness.as_ref().and_then(|witness| witness.fatal.get()) {
+            return fatal.clone();
+        }
         match &self.handle.raft.metrics().borrow_watched().running_state {
             Err(error) => ended(error),
             Ok(()) => ended("the member is shutting down"),

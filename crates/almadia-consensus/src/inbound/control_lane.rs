@@ -160,6 +160,10 @@ impl ControlService {
             response.health = Some(liveness.report().into());
             response.wall_clock_ms = liveness.clock.wall_ms();
             response.cluster_version_max = Some(self.version_max.0);
+            response.witness = liveness.witness.own();
+            if !heartbeat.is_for_read {
+                liveness.witness.record(heartbeat.vote.member, heartbeat.witness);
+            }
         }
         Ok(ResponseKind::Heartbeat(response))
     }

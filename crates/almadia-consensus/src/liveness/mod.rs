@@ -8,6 +8,7 @@ mod checkpoints;
 mod contacts;
 pub(crate) mod health;
 mod pacing;
+mod pair;
 mod placement;
 mod quorum;
 mod syncs;
@@ -19,6 +20,7 @@ pub(crate) use contacts::{HeartbeatResponse, PeerContacts};
 pub use health::{Health, HealthProblem, Resources};
 pub(crate) use health::{PeerHealth, QuorumHealth};
 pub(crate) use pacing::CampaignPacing;
+pub(crate) use pair::{WitnessReport, WitnessReports};
 pub(crate) use placement::{LeaderPlacement, TransferReason, Voter};
 pub(crate) use quorum::{is_majority, majority_bound};
 pub(crate) use syncs::SyncMonitor;
@@ -55,6 +57,7 @@ pub(crate) struct Liveness {
     pub(crate) contacts: PeerContacts,
     pub(crate) clock: ClusterClock,
     pub(crate) rollbacks: RollbackTracker,
+    pub(crate) witness: WitnessReports,
     /// The fixed duration of the leader lease that followers grant.
     pub(crate) lease: Duration,
     state: Mutex<LivenessState>,
@@ -81,6 +84,7 @@ impl Liveness {
             contacts: PeerContacts::default(),
             clock: ClusterClock::new(),
             rollbacks: RollbackTracker::default(),
+            witness: WitnessReports::default(),
             lease: Duration::from_millis(settings.election_max_ms),
             state: Mutex::default(),
         }

@@ -45,6 +45,7 @@ pub(super) async fn send(
         accepts_deferral: true,
         time: liveness.clock.for_heartbeat(term),
         acknowledged: (acknowledged > batch.prev_log_id).then(|| acknowledged.as_ref().into()),
+        witness: liveness.witness.own(),
     };
     let intervals = if Mutant::LateHeartbeatsIgnored.is_planted() {
         1
@@ -117,6 +118,7 @@ async fn exchange(
         wall_clock_ms: response.wall_clock_ms,
         version_max: response.cluster_version_max.map(ClusterVersion),
     };
+    liveness.witness.record(requests.target, response.witness);
     liveness.contacts.record_heartbeat(requests.target, accepted);
     Ok(response)
 }

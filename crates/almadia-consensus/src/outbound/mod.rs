@@ -22,7 +22,7 @@ use crate::leader_lease::SentLeaderState;
 use crate::liveness::{LeaderLossCause, Liveness};
 use crate::metrics::RaftMetrics;
 use crate::network::{Lane, PeerAddress, PeerNetwork};
-use crate::raft::{RaftVote, TypeConfig, to_position};
+use crate::raft::{RaftNode, RaftVote, TypeConfig, to_position};
 use crate::settings::VOTE_TIMEOUT;
 use crate::state_machine::SnapshotData;
 use crate::wire::control::{RequestKind, ResponseKind, WireTransfer, WireVoteRequest};
@@ -116,12 +116,12 @@ impl PeerClientFactory {
 impl RaftNetworkFactory<TypeConfig> for PeerClientFactory {
     type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &MemberInfo) -> PeerClient {
-        self.client(target, node, false)
+    async fn new_client(&mut self, target: u64, node: &RaftNode) -> PeerClient {
+        self.client(target, &node.info, false)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &MemberInfo) -> PeerClient {
-        self.client(target, node, true)
+    async fn new_heartbeat_client(&mut self, target: u64, node: &RaftNode) -> PeerClient {
+        self.client(target, &node.info, true)
     }
 }
 

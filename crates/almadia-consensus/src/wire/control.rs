@@ -4,6 +4,7 @@
 
 use super::health::{WirePeerHealth, WireQuorumHealth};
 use super::{BadFrame, WirePosition, WireVote};
+use crate::liveness::WitnessReport;
 use bytes::Bytes;
 use prost::Message;
 
@@ -65,6 +66,9 @@ pub struct WireHeartbeat {
     /// The last entry that the follower has acknowledged in this term, if that is after `matching`.
     #[prost(message, optional, tag = "8")]
     pub acknowledged: Option<WirePosition>,
+    /// Absent if the sender has no witness.
+    #[prost(message, optional, tag = "9")]
+    pub witness: Option<WitnessReport>,
 }
 
 /// The leader's reading of the cluster clock.
@@ -144,6 +148,9 @@ pub struct WireHeartbeatResponse {
     /// The highest cluster version that the member accepts. Absent in earlier releases.
     #[prost(uint32, optional, tag = "6")]
     pub cluster_version_max: Option<u32>,
+    /// Absent if the sender has no witness.
+    #[prost(message, optional, tag = "7")]
+    pub witness: Option<WitnessReport>,
 }
 
 /// Encodes a message.

@@ -45,7 +45,7 @@ fn membership() -> RaftMembership {
         ..MemberInfo::default()
     };
     let (old, new) = ([1, 2].into(), [2, 3].into());
-    let members = [1, 2, 3].map(|id| (id, info.clone()));
+    let members = [1, 2, 3].map(|id| (id, crate::raft::RaftNode::from(info.clone())));
     RaftMembership::new(vec![old, new], std::collections::BTreeMap::from(members)).unwrap()
 }
 
@@ -136,6 +136,7 @@ fn control_requests() -> Vec<Bytes> {
         quorum: Some(crate::liveness::QuorumHealth::default().into()),
         accepts_deferral: true,
         acknowledged: Some(LAST),
+        witness: Some(crate::liveness::WitnessReport::default()),
         time: Some(control::WireClusterTime {
             time_ms: 1,
             is_slowed: true,
@@ -172,6 +173,7 @@ fn control_responses() -> Vec<Bytes> {
         health: Some(crate::liveness::PeerHealth::default().into()),
         wall_clock_ms: Some(1),
         cluster_version_max: Some(3),
+        witness: Some(crate::liveness::WitnessReport::default()),
     };
     let responses = [
         ResponseKind::Vote(vote),

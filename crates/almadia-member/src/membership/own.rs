@@ -127,15 +127,16 @@ impl Member {
             return false;
         }
         if self.consensus().is_full_voter(self.id()) {
-            is_full_voter.store(true, Ordering::Relaxed);
+            // One of a pair loses its vote when its peer takes over.
+            is_full_voter.store(!self.consensus().has_witness(), Ordering::Relaxed);
             return false;
         }
         !self.is_learner() && !self.is_removed(self.id())
     }
 
-    /// Waits until [`Member::awaits_vote`] is false.
+    /// Waits until [`Member::awaits_vote`] is false, or the member is stopping.
     pub async fn wait_for_vote(&self) {
-        while self.awaits_vote() {
+        while self.awaits_vote() && !self.is_stopping() {
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }

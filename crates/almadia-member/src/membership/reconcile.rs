@@ -211,16 +211,19 @@ impl Reconciler {
         };
         let leaving = self.reconciler_state.leaving(one.member.id);
         let lag = one.matched.map(|matched| last.0.saturating_sub(matched.0));
+        let is_heard =
+            one.member.id == self.own || one.silent_for.is_some_and(|silent| silent <= self.silent_max);
+        // A member that lost its vote in a takeover is replaced like a learner if its disk is lost.
+        let is_suspended = info.voter_to_be && !one.member.votes && info.instance != 0;
         ObservedMember {
             id: one.member.id,
             name,
             rank,
             instance: info.instance,
             votes: one.member.votes,
-            is_unattended: info.is_unattended,
+            is_unattended: info.is_unattended || is_suspended && !is_heard,
             is_started: !info.name.is_empty(),
-            is_heard: one.member.id == self.own
-                || one.silent_for.is_some_and(|silent| silent <= self.silent_max),
+            is_heard,
             is_leaving: leaving.is_some(),
             serves_clients: leaving.unwrap_or(true),
             is_caught_up: lag.is_some_and(|lag| lag <= LAG_MAX),

@@ -25,7 +25,7 @@ fn ask(instance: MemberId, number: u64) -> MembershipQuery {
     }
 }
 
-async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let so = async {
         while !is_so() {
             sleep(Duration::from_millis(10)).await;

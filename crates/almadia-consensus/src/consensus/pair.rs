@@ -1,0 +1,40 @@
+//! Starts the witness of a pair, and reports its status.
+
+use super::Consensus;
+use crate::witness::{Witness, WitnessDependencies, WitnessOptions};
+use almadia_witness::WitnessStatus;
+use std::sync::Arc;
+
+impl Consensus {
+    /// Returns whether this member was started with a witness.
+    pub fn has_witness(&self) -> bool {
+        self.witness.is_some()
+    }
+
+    /// Returns the status of the witness, if this member has one.
+    pub fn witness_status(&self) -> Option<WitnessStatus> {
+        Some(self.witness.as_ref()?.status())
+    }
+
+    /// Runs the leadership `transfer` of a stopping member. One of a pair then lets its peer take over.
+    pub async fn resign_with(&self, transfer: impl Future<Output = ()>) {
+        let witness = self.witness.as_ref().filter(|witness| witness.announce_stop());
+        transfer.await;
+        if let Some(witness) = witness {
+            witness.wait_for_takeover().await;
+        }
+    }
+
+    pub(super) fn start_witness(&self, options: WitnessOptions) -> Arc<Witness> {
+        let parts = WitnessDependencies {
+            handle: self.handle.clone(),
+            wal: self.wal.clone(),
+            saved_term: self.saved_term.clone(),
+            versions: self.versions.clone(),
+            ticker: self.ticker,
+            vote_delay: self.vote_delay,
+            rejects_entries: self.rejects_entries.subscribe(),
+        };
+        Witness::start(options, parts)
+    }
+}
