@@ -52,6 +52,7 @@ def read_steps(docs: Path) -> dict[str, Step]:
     """Returns the steps by PAGE:NAME. Fails if a code block of a checked page has no marker."""
     steps: dict[str, Step] = {}
     checked = [page for page in sorted(docs.glob("operating/*.md")) if page.stem not in UNCHECKED_PAGES]
+    checked.append(docs / "tutorial.md")
     for page in [*checked, docs / "install.md"]:
         for step in page_steps(page, require_markers=page in checked):
             # The other steps of install.md need the release files.

@@ -39,6 +39,7 @@ MISTAKES = [
         "--retry-for 91764s",
         "data of a: expected",
     ),
+    Mistake("other output than shown", "tutorial", "change", "--rev 2", "--rev 4", "did not print `red`"),
     Mistake("an unused step", "undo", "plan", "```\n", f"```\n<!-- step: new -->\n{NEW_BLOCK}", "runs undo:new"),
     Mistake("an unknown flag", FORCE, "force", "--force-new-cluster", "--force-cluster", "on b exited with code 2"),
     Mistake("an unmarked block", FORCE, "force", "```\n", f"```\n{NEW_BLOCK}", "unmarked code block"),
@@ -50,7 +51,8 @@ MISTAKES = [
 def run_with(mistake: Mistake) -> subprocess.CompletedProcess[str]:
     with tempfile.TemporaryDirectory() as docs:
         shutil.copytree(ROOT / "docs", docs, dirs_exist_ok=True)
-        page = Path(docs, "operating", mistake.selection.partition("/")[0] + ".md")
+        name = mistake.selection.partition("/")[0] + ".md"
+        page = next(path for path in (Path(docs, "operating", name), Path(docs, name)) if path.exists())
         before, marker, after = page.read_text().partition(f"<!-- step: {mistake.step} -->")
         if mistake.correct not in after:
             fail(f"{page.name} has no `{mistake.correct}` after the step {mistake.step}")
