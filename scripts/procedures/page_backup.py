@@ -41,24 +41,12 @@ def scheduled(lab: Lab) -> None:
 
 
 @scenario
-def to_a_point(lab: Lab) -> None:
-    old_id = start_with_archive(lab, lab["backup:follow"])
-    saved, time = lab.data, last_write_time(lab)
-    lab.write()
-    stop_archive(lab)
-    lab.admin.run(lab["backup:list"])
-    lab.admin.run(lab["backup:verify-archive"])
-    retire_cluster(lab)
-    restore(lab, lab["backup:restore-to-time"].replace("2026-03-01T09:30:00Z", time), saved, old_id)
-
-
-@scenario
 def encrypted(lab: Lab) -> None:
     a = lab.members[0]
     public_key = find(r"age1\w+", a.run(lab["backup:keygen"]))
     old_id = start_with_archive(lab, lab["backup:follow-encrypted"].replace("age1…", public_key))
     stop_archive(lab)
-    find("is encrypted", lab.admin.run(lab["backup:verify-archive"], code=1))
+    find("is encrypted", lab.admin.run(lab["continuous-backup:verify-archive"], code=1))
     for member in lab.members:
         a.copy("identity.txt", member)
     retire_cluster(lab)
@@ -80,7 +68,7 @@ def restore(lab: Lab, step: Step, saved: dict[str, str], old_id: str) -> None:
     lab.data = saved
     expect("the cluster ID is new", lab.start("backup:start") != old_id, True)
     lab.admin.run(lab["backup:compare"])
-    a.run(lab["backup:health"])
+    a.run(lab["continuous-backup:health"])
     # A client that resumes from a revision of the old cluster must be told to list the keys again.
     find("compacted", a.run(f"almadia get /app/config --rev {old_revision}", code=1))
 

@@ -31,7 +31,7 @@ def save_survivor(lab: Lab) -> None:
 
 @scenario
 def from_continuous_backup(lab: Lab) -> None:
-    old_id = start_with_archive(lab, lab["backup:follow"])
+    old_id = start_with_archive(lab, lab["continuous-backup:follow"])
     saved, revision = lab.data, lab.revision
     lab.write()
     wait_for_archive(lab)
@@ -39,10 +39,10 @@ def from_continuous_backup(lab: Lab) -> None:
         member.lose_disk()
     stop_archive(lab)
     restore(lab, lab["disaster-recovery:restore-to-revision"].replace("91764", revision), saved, old_id)
-    lab.admin.start(lab["backup:follow"])
+    lab.admin.start(lab["continuous-backup:follow"])
     wait_for_archive(lab, timeline=2)
-    find(r"^1 ", lab.admin.run(lab["backup:list"]))
-    lab.admin.run(lab["backup:verify-archive"])
+    find(r"^1 ", lab.admin.run(lab["continuous-backup:list"]))
+    lab.admin.run(lab["continuous-backup:verify-archive"])
 
 
 def lose_majority(lab: Lab) -> str:

@@ -7,7 +7,7 @@ from page_backup import last_write_time, start_with_archive, stop_archive
 @scenario
 def deleted_key(lab: Lab) -> None:
     a = lab.members[0]
-    start_with_archive(lab, lab["backup:follow"])
+    start_with_archive(lab, lab["continuous-backup:follow"])
     # The cluster is younger than the example's ten minutes.
     time = last_write_time(lab)
     a.run("almadia del /app/config")

@@ -13,7 +13,7 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "scripts"))
 from lib.outcome import FAILED, RETRYABLE, SKIPPED, fail, retryable, skip
 
-FORCE, POINT = "disaster-recovery/force-new-cluster", "backup/to-a-point"
+FORCE, POINT = "disaster-recovery/force-new-cluster", "continuous-backup/to-a-point"
 MEMBERS = "--initial-cluster a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,c=http://10.0.0.3:2380"
 NEW_BLOCK = "   ```sh\n   almadia status\n   ```\n"
 

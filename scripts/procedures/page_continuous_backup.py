@@ -1,0 +1,16 @@
+"""Follows docs/operating/continuous-backup.md."""
+
+from lab import Lab, scenario
+from page_backup import last_write_time, restore, retire_cluster, start_with_archive, stop_archive
+
+
+@scenario
+def to_a_point(lab: Lab) -> None:
+    old_id = start_with_archive(lab, lab["continuous-backup:follow"])
+    saved, time = lab.data, last_write_time(lab)
+    lab.write()
+    stop_archive(lab)
+    lab.admin.run(lab["continuous-backup:list"])
+    lab.admin.run(lab["continuous-backup:verify-archive"])
+    retire_cluster(lab)
+    restore(lab, lab["continuous-backup:restore-to-time"].replace("2026-03-01T09:30:00Z", time), saved, old_id)
