@@ -40,3 +40,4 @@ mod scrubbing;
 mod stopping;
 mod transfer;
 mod watching;
+mod witness;
