@@ -15,6 +15,7 @@ mod features;
 pub mod history;
 pub mod jobs;
 pub mod mutants;
+mod pair;
 pub mod panics;
 pub mod report;
 pub mod rng;

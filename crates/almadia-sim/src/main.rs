@@ -15,7 +15,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const USAGE: &str = "usage: cargo sim [options]
 
   --seeds N         run N seeds (default 200), from --from on
-  --from N          the first seed (default 1); the million seeds from 1000000000000 are amplifying histories
+  --from N          the first seed (default 1); the million seeds from 1000000000000 are amplifying histories,
+                    and those from 2000000000000 are pairs with a witness
   --seconds N       the seconds of fault injection in each run (default 360)
   --seed N          run one seed
   --trace           with --seed: print its timeline

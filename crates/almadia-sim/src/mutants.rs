@@ -97,10 +97,14 @@ pub fn attempt(bug: impl Into<Mutant>, by: MutantRun) -> Option<CaughtBug> {
 #[cfg(feature = "planted")]
 pub fn catch(bug: impl Into<Mutant>, replay: bool, from: u64, tries: u64) -> Option<CaughtBug> {
     let bug = bug.into();
-    let amplifying = crate::amplification::SEEDS;
-    // No other kind of run has the small budgets and volumes that such a bug needs.
+    // No other kind of run has the small budgets, or the witness, that such a bug needs.
+    let special = [crate::amplification::SEEDS, crate::pair::SEEDS];
     let from = match recorded(bug.name()) {
-        Some(MutantRun::Seed(seed)) if amplifying.contains(&seed) => from.max(amplifying.start),
+        Some(MutantRun::Seed(seed))
+            if let Some(seeds) = special.iter().find(|seeds| seeds.contains(&seed)) =>
+        {
+            from.max(seeds.start)
+        }
         _ => from,
     };
     let recorded = recorded(bug.name()).filter(|_| replay);

@@ -10,6 +10,7 @@ use crate::clients::{Clients, WorkloadConfig};
 use crate::faults::stress::StressScheduler;
 use crate::faults::{self, Applier, ScheduledFault};
 use crate::history::{Call, History, Outcome, PutRequest, Request, range_of};
+use crate::pair::{self, WitnessFaults};
 use crate::rng::{SeededRng, mix};
 use crate::theme::RunProfile;
 use crate::trace::Trace;
@@ -24,7 +25,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Initial period without faults, for bootstrap.
-const QUIET_MS: u64 = 3_000;
+pub(crate) const QUIET_MS: u64 = 3_000;
 
 /// Deadline for electing a leader after the faults and operator jobs end. A candidate waits for openraft's leader lease
 /// (the maximum election timeout) and its own timeout, up to 600 ms each. A candidate whose log is known to be shorter
@@ -79,6 +80,9 @@ impl Plan {
     pub fn draw(seed: u64, until_ms: u64) -> Self {
         if amplification::SEEDS.contains(&seed) {
             return amplification::draw_plan(seed, until_ms);
+        }
+        if pair::SEEDS.contains(&seed) {
+            return pair::draw_plan(seed, until_ms);
         }
         if SETS.contains(&(seed % ROUND)) {
             return Self::draw_for_set(seed, until_ms);
@@ -155,7 +159,7 @@ fn draw_late(seed: u64, size: usize) -> Vec<(usize, u64)> {
 }
 
 /// Returns the number of machines for `size` members, including any spares for growth.
-fn machines(size: usize) -> usize {
+pub(crate) fn machines(size: usize) -> usize {
     if size == 1 { 1 } else { size + 2 }
 }
 
@@ -193,6 +197,7 @@ struct SimulationRun {
     clients: Clients,
     applier: Applier,
     stress: StressScheduler,
+    witness_faults: WitnessFaults,
     observer: Observer,
     /// Final target size of a self-managed cluster.
     last_size: u32,
@@ -261,6 +266,7 @@ fn simulate(plan: &Plan, trace: Trace) -> (Report, WaiverTimes) {
         clients,
         applier,
         stress: StressScheduler::new(plan.seed, plan.until_ms),
+        witness_faults: WitnessFaults::new(plan.seed, plan.until_ms),
         observer: Observer::new(plan.is_set),
         last_size: *rng.pick(&[1, 3, 5]),
         failures: Vec::new(),
@@ -278,6 +284,7 @@ impl SimulationRun {
     fn step(&mut self) {
         watchdog::note_time(self.world.now_ms());
         self.applier.members.update(&self.observer);
+        self.witness_faults.turn(&self.world, &mut self.applier);
         self.applier.turn(&mut self.world);
         if let Some(kind) = self.stress.turn(&mut self.world, &mut self.clients) {
             *self.applier.done.entry(kind).or_default() += 1;
@@ -520,6 +527,7 @@ impl SimulationRun {
             .unwrap_or_default();
         let is_held = self.world.hosts.iter().any(|host| host.holds_version());
         self.has_leader()
+            && pair::is_protected(&self.world)
             && members.len() == ids.len()
             && members.iter().all(|member| {
                 let (view, status) = (member.view(), member.status());

@@ -120,7 +120,7 @@ impl Applier {
             sick: None,
             has_committed: false,
             members: KnownMembers::default(),
-            members_min: 3,
+            members_min: if world.witness.is_some() { 2 } else { 3 },
             size: world
                 .hosts
                 .iter()
@@ -129,6 +129,11 @@ impl Applier {
             began_ms: Vec::new(),
             is_set: world.set.is_some(),
         }
+    }
+
+    /// Adds a fault that is due now.
+    pub(crate) fn add(&mut self, at_ms: u64, fault: Fault) {
+        self.planned.insert(self.next, ScheduledFault { at_ms, fault });
     }
 
     /// Whether the operator has finished all jobs.

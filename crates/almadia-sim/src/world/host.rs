@@ -11,6 +11,7 @@ use super::net::{GrantedVote, Net};
 use super::wall_clock::WallClock;
 use crate::faults::version_hold;
 use crate::features::RunFeatures;
+use crate::pair::SimWitness;
 use crate::rng::SeededRng;
 use almadia_command::{ClusterVersion, MemberId};
 use almadia_disk::{MemDisk, PowerLossMode};
@@ -167,6 +168,7 @@ pub struct Host {
     /// Whether the disk has been full or has returned errors during this run.
     pub(crate) has_had_disk_errors: bool,
     pub(super) features: RunFeatures,
+    pub(crate) witness: Option<SimWitness>,
     /// Whether the member joins as a read replica.
     pub(crate) is_replica: bool,
     /// The simulated CPU and memory load of the current process.
@@ -253,6 +255,7 @@ impl Host {
             dies_inside: None,
             has_had_disk_errors: false,
             features: RunFeatures::default(),
+            witness: None,
             is_replica: false,
             load: ProcessLoad::default(),
             life: None,
@@ -426,6 +429,7 @@ impl Host {
             wal_disk: self.wal_disk.clone(),
             budget_bytes: self.budget_bytes,
             features: self.features,
+            witness: self.witness.clone(),
             is_replica: self.is_replica,
             load: self.load.clone(),
             wall_clock: Some(self.wall_clock.reader()),

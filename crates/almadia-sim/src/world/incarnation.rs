@@ -7,6 +7,7 @@ use super::load::ProcessLoad;
 use super::net::{HostIndex, Net, SimDialer, SimListener};
 use super::set::SetFlags;
 use crate::features::{RunFeatures, SHORT_CHECKPOINT_BYTES};
+use crate::pair::SimWitness;
 use crate::rng::SeededRng;
 use almadia_command::{ClusterVersion, GroupId};
 use almadia_consensus::{ApplyPace, StorageHandle};
@@ -64,6 +65,7 @@ pub(super) struct ProcessEnvironment {
     /// `--memory-budget-bytes`. It overrides [`Flags::recent_bytes`], and selects the production store options.
     pub(super) budget_bytes: Option<u64>,
     pub(super) features: RunFeatures,
+    pub(super) witness: Option<SimWitness>,
     pub(super) is_replica: bool,
     pub(super) load: ProcessLoad,
     pub(super) wall_clock: Option<WallClock>,
@@ -181,6 +183,9 @@ async fn start(
     }
     if let Some(version) = surroundings.version_max {
         opened = opened.with_max_cluster_version(version);
+    }
+    if let Some(witness) = surroundings.witness {
+        opened = opened.with_witness(Arc::new(witness));
     }
     let identity = opened.peer_identity().clone();
     look(signs).identity = Some(identity.clone());

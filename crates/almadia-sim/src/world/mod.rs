@@ -13,6 +13,7 @@ pub mod set;
 pub(crate) mod wall_clock;
 
 use crate::features::RunFeatures;
+use crate::pair::{self, SimWitness};
 use crate::rng::SeededRng;
 use crate::theme::RunProfile;
 use crate::trace::Trace;
@@ -97,6 +98,7 @@ pub struct World {
     /// The simulated StatefulSet, if the cluster is self-managed.
     pub set: Option<StatefulSet>,
     pub(crate) features: RunFeatures,
+    pub(crate) witness: Option<SimWitness>,
     roads: AuxiliaryRuntime,
     clients: AuxiliaryRuntime,
     now_ms: u64,
@@ -119,6 +121,7 @@ impl World {
         );
         let initial: Vec<InitialPeer> = (0..size).map(peer).collect();
         let features = RunFeatures::of(seed);
+        let witness = pair::SEEDS.contains(&seed).then(|| SimWitness::new(seed));
         let replica = (features.has_replica && !beginning.is_set && beginning.spare > 0)
             .then(|| size + beginning.spare - 1);
         let hosts = (0..size + beginning.spare).map(|index| {
@@ -134,6 +137,7 @@ impl World {
                 set: None,
             };
             let mut host = Host::new(flags, seed);
+            host.witness = witness.as_ref().map(|witness| witness.seen_from(index));
             host.wall_clock = WallClock::draw(seed, size, index);
             (host.features, host.is_replica) = (features, replica == Some(index));
             host
@@ -151,6 +155,7 @@ impl World {
         Self {
             set,
             features,
+            witness,
             voted: Vec::new(),
             hands_over_until_ms: 0,
             order: (0..hosts.len()).collect(),
@@ -195,6 +200,9 @@ impl World {
             }
         }
         self.roads.turn(self.now_ms);
+        if let Some(witness) = &self.witness {
+            witness.turn(self.now_ms);
+        }
         self.voted.clear();
         for vote in self.net.take_given() {
             self.hosts[vote.host].has_given(vote);

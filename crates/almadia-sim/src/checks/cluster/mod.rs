@@ -131,6 +131,7 @@ pub struct Observer {
     survivors: survivor::SurvivorImages,
     availability: availability::AvailabilityChecker,
     progress: progress::ProgressChecker,
+    failover: crate::pair::FailoverChecker,
     bounds: bounds::ResourceBoundsChecker,
     renewed_lease: renewed_lease::LeaseRenewalChecker,
     replicated: replicated::ReplicationChecker,
@@ -220,6 +221,10 @@ impl Observer {
         }
         if let Err(text) = progress {
             self.fail("progress", now_ms, text);
+        }
+        let machine_of = |id| Some(self.identities.volumes.get(&id)?.0);
+        if let Err(text) = self.failover.look(world, self.memberships.voters(), machine_of) {
+            self.fail("failover", now_ms, text);
         }
         if let Err(text) = self.bounds.look(world, &mut self.waivers) {
             self.fail("bounded", now_ms, text);

@@ -1,0 +1,188 @@
+//! Plans the faults of a pair, and aims further ones at each step of a takeover.
+
+use super::store::{SimWitness, StoreFault};
+use crate::faults::{self, Applier, Fault, ScheduledFault};
+use crate::rng::SeededRng;
+use crate::run::{Plan, QUIET_MS, machines};
+use crate::world::World;
+use crate::world::host::Host;
+use almadia_command::{MemberId, Term};
+use almadia_disk::PowerLossMode;
+use almadia_member::{Settings, WitnessState};
+use std::collections::BTreeMap;
+
+const SIZE: usize = 2;
+
+/// The candidate in the vote with which a member fences itself.
+const WITNESS: MemberId = MemberId(u64::MAX);
+
+const STORE_FAULTS: &[(StoreFault, &str)] = &[
+    (StoreFault::Down, "witness down"),
+    (StoreFault::Slow, "witness slow"),
+    (StoreFault::LateWrites, "witness writes late"),
+    (StoreFault::LostResponses, "witness loses responses"),
+    (StoreFault::FalseConflicts, "witness reports false conflicts"),
+];
+
+/// Returns a plan of failures that cause takeovers. A third of the seeds add the faults of other clusters, and a fifth
+/// grow to three members and shrink again.
+pub(crate) fn draw_plan(seed: u64, until_ms: u64) -> Plan {
+    let mut rng = SeededRng::new(seed, "pair plan");
+    let mut faults = match rng.per_mille(333) {
+        true => faults::draw(seed, SIZE, machines(SIZE), QUIET_MS, until_ms),
+        false => Vec::new(),
+    };
+    let (resizes, mut at_ms) = (rng.per_mille(200), QUIET_MS);
+    while at_ms < until_ms {
+        let (host, for_ms) = (rng.below(2) as usize, *rng.pick(&[900, 1_200, 2_500, 4_000]));
+        let fault = match rng.below(12) {
+            0..2 if resizes => Fault::Grow,
+            2..6 if resizes => Fault::Shrink {
+                host: rng.below(3) as usize,
+            },
+            6 => Fault::hung_disk(host, 12_000),
+            _ => failure(&mut rng, host, for_ms),
+        };
+        faults.push(ScheduledFault { at_ms, fault });
+        at_ms += rng.between(500, 8_000);
+    }
+    faults::version_hold::add_restarts(&mut faults, seed, machines(SIZE), until_ms);
+    faults.sort_by_key(|planned| planned.at_ms);
+    Plan {
+        seed,
+        size: SIZE,
+        is_set: false,
+        theme: None,
+        settings: Settings::default(),
+        late: Vec::new(),
+        until_ms,
+        faults,
+    }
+}
+
+fn failure(rng: &mut SeededRng, host: usize, for_ms: u64) -> Fault {
+    let down_ms = for_ms;
+    match rng.below(8) {
+        0 => Fault::Kill { host, down_ms },
+        1 | 2 => Fault::PowerLoss {
+            host,
+            loss: PowerLossMode::DropUnsynced,
+            down_ms,
+        },
+        3 => Fault::Pause { host, for_ms },
+        4 => Fault::Restart { host, down_ms },
+        5 => Fault::OneWay {
+            host,
+            is_deaf: rng.per_mille(500),
+            for_ms,
+        },
+        _ => Fault::Partition {
+            group: 1 << host,
+            resets: rng.per_mille(500),
+            for_ms,
+        },
+    }
+}
+
+/// How far a member has come in its takeovers.
+#[derive(Default)]
+struct TakeoverProgress {
+    fenced_in: Term,
+    claimed_in: Term,
+    is_degraded: bool,
+    is_elected: bool,
+}
+
+/// Injects the faults of the witness, and those that depend on the progress of a takeover.
+pub(crate) struct WitnessFaults {
+    rng: SeededRng,
+    until_ms: u64,
+    /// The chance of a fault at each step of a takeover, and of a fault of the witness in each second.
+    per_mille: (u64, u64),
+    progress: BTreeMap<usize, TakeoverProgress>,
+}
+
+impl WitnessFaults {
+    pub(crate) fn new(seed: u64, until_ms: u64) -> Self {
+        let mut rng = SeededRng::new(seed, "witness faults");
+        let per_mille = (*rng.pick(&[0, 100, 250]), *rng.pick(&[0, 100, 300]));
+        Self {
+            rng,
+            until_ms,
+            per_mille,
+            progress: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn turn(&mut self, world: &World, applier: &mut Applier) {
+        let now_ms = world.now_ms();
+        let is_active = (QUIET_MS..self.until_ms).contains(&now_ms);
+        let Some(witness) = world.witness.as_ref().filter(|_| is_active) else {
+            return;
+        };
+        let mut done = Vec::new();
+        if now_ms.is_multiple_of(1_000) && self.rng.per_mille(self.per_mille.1) {
+            let machine = self.rng.below(SIZE as u64) as usize;
+            done.push((machine, self.disturb_store(witness, machine, now_ms)));
+        }
+        for host in world.hosts.iter().filter(|host| host.has_acted()) {
+            let Some(step) = self
+                .new_step(witness, host)
+                .filter(|_| self.rng.per_mille(self.per_mille.0))
+            else {
+                continue;
+            };
+            done.push((host.index, step));
+            if self.rng.per_mille(250) {
+                done.push((host.index, self.disturb_store(witness, host.index, now_ms)));
+            } else {
+                let for_ms = *self.rng.pick(&[100, 1_500, 3_000]);
+                applier.add(now_ms, failure(&mut self.rng, host.index, for_ms));
+            }
+        }
+        for (machine, kind) in done {
+            world.trace.tell(now_ms, format!("FAULT m{machine}: {kind}"));
+            *applier.done.entry(kind).or_default() += 1;
+        }
+    }
+
+    fn disturb_store(&mut self, witness: &SimWitness, machine: usize, now_ms: u64) -> &'static str {
+        if self.rng.per_mille(120) {
+            witness.state().delete_records();
+            return "witness record deleted";
+        }
+        let (fault, kind) = *self.rng.pick(STORE_FAULTS);
+        let until_ms = self.until_ms.min(now_ms + self.rng.between(500, 6_000));
+        witness.state().faults.insert(machine, (fault, until_ms));
+        kind
+    }
+
+    /// Returns the step that the member has just reached. Its write to the WAL may not be synced yet.
+    fn new_step(&mut self, witness: &SimWitness, host: &Host) -> Option<&'static str> {
+        let (member, vote) = (host.member()?, host.wal()?.vote()?);
+        let is_degraded = matches!(member.witness_status()?.state, WitnessState::Degraded(_));
+        let claim = witness.state().claim.filter(|(_, holder)| *holder == member.id());
+        let now = TakeoverProgress {
+            fenced_in: if vote.member == WITNESS {
+                vote.term
+            } else {
+                Term(0)
+            },
+            claimed_in: claim.map_or(Term(0), |(term, _)| term),
+            is_degraded,
+            is_elected: is_degraded && member.standing().borrow().leading,
+        };
+        let before = self.progress.entry(host.index).or_default();
+        let steps = [
+            (now.fenced_in > before.fenced_in, "aimed at the fence"),
+            (now.claimed_in > before.claimed_in, "aimed at the claim"),
+            (is_degraded && !before.is_degraded, "aimed at the takeover entry"),
+            (now.is_elected && !before.is_elected, "aimed at the election"),
+            (!is_degraded && before.is_degraded, "aimed at the promotion"),
+        ];
+        *before = now;
+        steps
+            .into_iter()
+            .find_map(|(is_new, step)| is_new.then_some(step))
+    }
+}
