@@ -32,7 +32,7 @@ prepare() {
 reuse_dependencies() {
     local profile
     mkdir target
-    for profile in debug release sim; do
+    for profile in debug release sim witness-model; do
         mkdir -p "$cache/$profile"
         ln -s "$cache/$profile" "target/$profile"
     done
@@ -40,6 +40,7 @@ reuse_dependencies() {
         -regex '.*/((lib)?(almadia|xtask|workspace.hack)[^/]*|incremental)' -prune -exec rm -rf {} +
 }
 
+# deny [OPTION...]
 deny() {
     local binary
     if ! cargo deny --version >/dev/null 2>&1; then
@@ -50,9 +51,9 @@ deny() {
             PATH=$PATH:$tools/bin
         fi
     fi
-    cargo deny --locked check --hide-inclusion-graph licenses bans sources
+    cargo deny "$@" --locked check --hide-inclusion-graph licenses bans sources
     if timeout 120 cargo deny fetch db >/dev/null 2>&1; then
-        cargo deny --locked check --hide-inclusion-graph --disable-fetch advisories
+        cargo deny "$@" --locked check --hide-inclusion-graph --disable-fetch advisories
     else
         echo "SKIPPED: advisories, whose database is unreachable"
     fi
@@ -92,6 +93,17 @@ simulate() { cargo sim --seconds 320 --jobs 2 --twice-every 19 --seeds "$@"; }
 
 # more_seeds FIRST: the fixed seeds run in parts that fit into the rotation.
 more_seeds() { simulate 80 --from "$1" --at-least-hours 7 --at-least-operations 340000 --at-least-demanded 20 --at-least-at-once 5 --every-fault; }
+
+# witness_model [OPTION...]: the model has a workspace of its own, which the other stages do not lint.
+witness_model() {
+    local manifest=--manifest-path=models/witness/Cargo.toml
+    local build=("$manifest" --quiet --locked --release --target-dir target/witness-model)
+    cargo fetch "$manifest" --locked || return 75
+    cargo fmt "$manifest" --check
+    deny "$manifest"
+    cargo clippy "${build[@]}" -- -D warnings
+    cargo run "${build[@]}" -- "$@"
+}
 
 # fuzz SECONDS, soak SECONDS: for each target.
 fuzz() {

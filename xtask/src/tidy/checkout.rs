@@ -73,7 +73,8 @@ impl Checkout {
     pub fn manifests(&self) -> impl Iterator<Item = (&str, &File)> {
         self.files.iter().filter_map(|file| {
             let directory = file.path.strip_suffix("/Cargo.toml")?;
-            Some((directory, file))
+            // A package with a workspace of its own is no part of the product.
+            (!file.text.contains("\n[workspace]\n")).then_some((directory, file))
         })
     }
 
