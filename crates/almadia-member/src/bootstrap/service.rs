@@ -190,9 +190,9 @@ impl BootstrapService {
         })
     }
 
-    /// Adds witnesses, which must also respond before a cluster is created.
-    pub fn ask_also(&self, witnesses: Vec<InitialPeer>) {
-        self.bootstrap_state().ask_also(witnesses);
+    /// Adds peers that must also respond before a cluster is created.
+    pub fn ask_also(&self, extra_peers: Vec<InitialPeer>) {
+        self.bootstrap_state().ask_also(extra_peers);
     }
 
     /// Allows a majority of the initial members to bootstrap if the others are unreachable. By default, all must

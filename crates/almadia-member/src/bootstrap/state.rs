@@ -23,7 +23,7 @@ pub struct BootstrapState {
     pub(super) initial: Vec<InitialPeer>,
     /// Members outside `initial`, sorted by name. They never bootstrap, but must all report that they have no cluster
     /// before one is created.
-    witnesses: Vec<InitialPeer>,
+    extra_peers: Vec<InitialPeer>,
     client_urls: Vec<String>,
     pub(super) heard: BTreeMap<String, QueryResult>,
     /// The highest ballot round seen in any message.
@@ -81,7 +81,7 @@ impl BootstrapState {
             acceptor: Acceptor::default(),
             state,
             initial,
-            witnesses: Vec::new(),
+            extra_peers: Vec::new(),
             client_urls,
             heard: BTreeMap::new(),
             round_heard: 0,
@@ -93,16 +93,16 @@ impl BootstrapState {
         }
     }
 
-    /// Adds witnesses, which must respond before a cluster is created. If a cluster has grown and all its initial
+    /// Adds peers that must respond before a cluster is created. If a cluster has grown and all its initial
     /// members have lost their disks, only the members that joined later know that it exists.
-    pub fn ask_also(&mut self, witnesses: Vec<InitialPeer>) {
+    pub fn ask_also(&mut self, extra_peers: Vec<InitialPeer>) {
         if planted(Bug::WitnessesUnasked) {
             return;
         }
         let is_new = |peer: &InitialPeer| self.initial.iter().all(|known| known.name != peer.name);
-        self.witnesses = witnesses.into_iter().filter(is_new).collect();
-        self.witnesses.sort_by(|left, right| left.name.cmp(&right.name));
-        self.witnesses.dedup_by(|left, right| left.name == right.name);
+        self.extra_peers = extra_peers.into_iter().filter(is_new).collect();
+        self.extra_peers.sort_by(|left, right| left.name.cmp(&right.name));
+        self.extra_peers.dedup_by(|left, right| left.name == right.name);
     }
 
     /// Sets the number of turns spent waiting for unreachable members, which allows a majority to bootstrap. Each turn
@@ -123,7 +123,7 @@ impl BootstrapState {
 
     /// Returns the peers to query.
     pub fn peers(&self) -> impl Iterator<Item = &InitialPeer> {
-        let all = self.initial.iter().chain(&self.witnesses);
+        let all = self.initial.iter().chain(&self.extra_peers);
         all.filter(|peer| peer.name != self.identity.name)
     }
 
@@ -148,7 +148,7 @@ impl BootstrapState {
         if self
             .initial
             .iter()
-            .chain(&self.witnesses)
+            .chain(&self.extra_peers)
             .any(|peer| peer.name == ask.name)
         {
             *self.asked_by_count.entry(ask.name.clone()).or_default() += 1;
@@ -308,7 +308,7 @@ impl BootstrapState {
             member: self.identity.member,
             state: self.state,
             names: self.names(),
-            witnesses: self.witnesses.iter().map(|peer| peer.name.clone()).collect(),
+            witnesses: self.extra_peers.iter().map(|peer| peer.name.clone()).collect(),
             heard: self.heard.clone(),
             patience: self.patience,
             is_bound: self.is_bound(),

@@ -146,7 +146,7 @@ fn initial_state_existing_prevents_bootstrap() {
 /// The cluster has grown, and all its initial members have lost their disks. They also query the later members, any of
 /// which prevents a second cluster if it belongs to the first or does not respond.
 #[test]
-fn witnesses_prevent_second_cluster_after_disk_loss() {
+fn extra_peers_prevent_second_cluster_after_disk_loss() {
     let late = |identity| BootstrapState::new(identity, InitialState::Existing, list(3), Vec::new());
     let founders = || {
         let (mut first, mut second) = (
@@ -176,7 +176,7 @@ fn witnesses_prevent_second_cluster_after_disk_loss() {
             ..
         }
     ));
-    // A witness without data reports no cluster, and does not become an initial member.
+    // An extra peer without data reports no cluster, and does not become an initial member.
     let mut first = founders();
     exchange(&mut first, &mut late(empty_identity(2, 12)));
     assert!(matches!(first.decide(), Step::Propose(members) if members.len() == 2));
