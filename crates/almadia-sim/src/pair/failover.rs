@@ -13,7 +13,7 @@ const LOOK_MS: u64 = 20;
 
 /// The deadlines for a silent peer, and for one with a hung disk.
 const SILENT_MS: u64 = 2_000;
-const HUNG_MS: u64 = 10_000;
+pub(super) const HUNG_MS: u64 = 10_000;
 
 /// The deadline after a fault of the survivor or the witness: the timeouts of two requests, and a retry.
 const RECOVERY_MS: u64 = 8_000;
@@ -30,6 +30,7 @@ struct Obligation {
     recovered_at_ms: u64,
     /// The time allowed for the peer's current failure, and its start.
     peer_failure: Option<(u64, u64)>,
+    is_cut_off: bool,
 }
 
 /// The obligations, by member.
@@ -68,6 +69,11 @@ impl FailoverChecker {
             });
             obligation.update(*id, host, &store, now_ms);
             let peer = voters.iter().find(|(other, _)| other != id);
+            // A link that heals delivers the heartbeats that it has held, even if their sender has died since.
+            let is_cut_off = peer.is_some_and(|(_, peer)| world.net.is_cut(peer.index, host.index));
+            if std::mem::replace(&mut obligation.is_cut_off, is_cut_off) && !is_cut_off {
+                obligation.peer_failure = None;
+            }
             let limit_ms = peer.and_then(|(_, peer)| time_allowed_ms(world, host, peer));
             let unchanged = obligation
                 .peer_failure

@@ -1,5 +1,6 @@
 //! Plans the faults of a pair, and aims further ones at each step of a takeover.
 
+use super::failover::HUNG_MS;
 use super::store::{SimWitness, StoreFault};
 use crate::faults::{self, Applier, Fault, ScheduledFault};
 use crate::rng::SeededRng;
@@ -40,11 +41,17 @@ pub(crate) fn draw_plan(seed: u64, until_ms: u64) -> Plan {
             2..6 if resizes => Fault::Shrink {
                 host: rng.below(3) as usize,
             },
-            6 => Fault::hung_disk(host, 12_000),
+            6 => Fault::hung_disk(host, HUNG_MS + 2_000),
             _ => failure(&mut rng, host, for_ms),
         };
+        // Another fault would end the wait for a hung disk before its deadline.
+        let quiet_ms = if matches!(fault, Fault::SlowDisk { .. }) {
+            HUNG_MS
+        } else {
+            0
+        };
         faults.push(ScheduledFault { at_ms, fault });
-        at_ms += rng.between(500, 8_000);
+        at_ms += quiet_ms + rng.between(500, 8_000);
     }
     faults::version_hold::add_restarts(&mut faults, seed, machines(SIZE), until_ms);
     faults.sort_by_key(|planned| planned.at_ms);
