@@ -1,4 +1,4 @@
-//! Decides who may claim the witness, and which membership changes need it detached.
+//! Decides which member may claim the witness, and which membership changes need it detached.
 //!
 //! Safety depends on these functions, and the model checker explores them. They use no clock.
 
@@ -99,7 +99,7 @@ impl Claimant {
         if !matches!(self.role, PairRole::Paired(_)) {
             return Err(Ineligible::NotPaired);
         }
-        // Nobody has taken over since the holder's claim. Its peer must know that both have committed in a later term:
+        // No member has taken over since the holder's claim. Its peer must know that both have committed in a later term:
         // a leader can send a promotion, lose it in a crash, and restart as the sole voter.
         if record.holder != Some(self.member) {
             let is_later = self.applied.0 > record.term || Mutant::ClaimIgnoresTerm.is_planted();
@@ -136,10 +136,11 @@ impl Claimant {
     }
 
     /// Returns whether `record`, which was read earlier, proves that this sole voter runs on an old copy of its data.
-    /// `membership_term` is the term of its newest membership entry.
+    /// `membership_term` is the term of its newest membership entry. It may have elected itself since the rollback, so
+    /// the index of the floor is also compared alone.
     pub fn is_rolled_back(&self, membership_term: Term, record: &Record) -> bool {
         matches!(self.role, PairRole::SoleVoter(_))
-            && (record.term > membership_term || record.floor > self.last)
+            && (record.term > membership_term || record.floor > self.last || record.floor.1 > self.last.1)
     }
 }
 
@@ -151,4 +152,22 @@ pub fn must_detach(pair: &BTreeSet<u64>, voters: [&[BTreeSet<u64>]; 2], keeps_pa
     let [before, after] = voters;
     let is_permitted = keeps_pair && (after == before || after == std::slice::from_ref(pair));
     !pair.is_empty() && !is_permitted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use almadia_command::LogIndex;
+
+    #[test]
+    fn election_does_not_hide_a_rollback() {
+        let record = Record::default().with_floor((Term(3), LogIndex(900)));
+        for (index, expected) in [(11, true), (901, false)] {
+            let end = (PairRole::SoleVoter(1), (Term(4), LogIndex(index)));
+            assert_eq!(
+                Claimant::new(MemberId(1), end, end).is_rolled_back(Term(2), &record),
+                expected
+            );
+        }
+    }
 }

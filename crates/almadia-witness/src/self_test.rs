@@ -56,7 +56,7 @@ async fn test_key(store: &dyn WitnessStore, key: &str) -> Result<(), SelfTestErr
         if winners.next().is_some() {
             return Err(SelfTestError::NotAtomic("two writes replaced the same version"));
         }
-        // Somebody may have deleted the key, which is no fault of the store.
+        // An operator may have deleted the key, which is no fault of the store.
         let stored = with_timeout(store.read(key)).await?;
         let stored = stored.ok_or_else(|| "a key that was just written is missing".to_owned())?;
         if stored.bytes != value(winner) {
@@ -71,6 +71,14 @@ async fn test_key(store: &dyn WitnessStore, key: &str) -> Result<(), SelfTestErr
         }
         expected = Some(stored.version);
     }
+    // Otherwise a delayed claim would succeed after the record was deleted.
+    let absent = format!("{key}-absent");
+    if with_timeout(store.write(&absent, "absent".into(), expected)).await? {
+        let _ = with_timeout(store.delete(&absent)).await;
+        return Err(SelfTestError::NotAtomic(
+            "an update created a key that did not exist",
+        ));
+    }
     Ok(())
 }
 
@@ -80,11 +88,17 @@ mod tests {
     use crate::{MemoryStore, StoreFuture, StoredValue};
     use bytes::Bytes;
 
-    /// Checks the condition and writes in two steps.
-    #[derive(Debug)]
-    struct RacyStore(MemoryStore);
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    enum Flaw {
+        ChecksThenWrites,
+        UpdatesMissingKeys,
+    }
 
-    impl WitnessStore for RacyStore {
+    /// Wraps a store that ignores conditions.
+    #[derive(Debug)]
+    struct FlawedStore(MemoryStore, Flaw);
+
+    impl WitnessStore for FlawedStore {
         fn location(&self) -> &str {
             self.0.location()
         }
@@ -94,10 +108,13 @@ mod tests {
         }
 
         fn write(&self, key: &str, value: Bytes, expected: Option<String>) -> StoreFuture<bool> {
-            let (store, key) = (self.0.clone(), key.to_owned());
+            let (store, flaw, key) = (self.0.clone(), self.1, key.to_owned());
             Box::pin(async move {
-                let holds = store.read(&key).await?.map(|stored| stored.version) == expected;
-                tokio::task::yield_now().await;
+                let version = store.read(&key).await?.map(|stored| stored.version);
+                let holds = version == expected || version.is_none() && flaw == Flaw::UpdatesMissingKeys;
+                if flaw == Flaw::ChecksThenWrites {
+                    tokio::task::yield_now().await;
+                }
                 Ok(holds && store.write(&key, value, None).await?)
             })
         }
@@ -116,11 +133,16 @@ mod tests {
         store.ignore_conditions();
         let error = self_test(&store, 2).await.unwrap_err().to_string();
         assert!(error.contains("condition was false"), "{error}");
-        let error = self_test(&RacyStore(store.clone()), 3)
-            .await
-            .unwrap_err()
-            .to_string();
-        assert!(error.contains("two writes"), "{error}");
+        for (flaw, words) in [
+            (Flaw::ChecksThenWrites, "two writes"),
+            (Flaw::UpdatesMissingKeys, "did not exist"),
+        ] {
+            let error = self_test(&FlawedStore(store.clone(), flaw), 3)
+                .await
+                .unwrap_err()
+                .to_string();
+            assert!(error.contains(words), "{error}");
+        }
 
         store.set_down(true);
         assert!(matches!(
