@@ -11,6 +11,7 @@ use crate::raft::{
     to_position,
 };
 use crate::raft_handle::RaftHandle;
+use crate::transfer::wait_for_successor;
 use almadia_command::membership::MemberInfo;
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{ClusterVersion, ControlKind, LogIndex, MemberId, MembershipAnnouncement, Term};
@@ -162,6 +163,7 @@ pub(crate) async fn propose(
     let (mut now, mut log_id) = (seen.stored.membership().clone(), *seen.stored.log_id());
     if matches!(next_membership(&now, &change)?, MembershipUpdate::Replace(next) if must_detach(&now, &next))
     {
+        confirm_voters(handle, &now).await?;
         let nodes = with_witness(&now, 0);
         now = RaftMembership::new(now.get_joint_config().clone(), nodes.clone())
             .expect("the voters are members");
@@ -181,6 +183,7 @@ pub(crate) async fn set_witness(
     id: u64,
 ) -> Result<(), ChangeError> {
     let _changing = begin(handle, saved_term, changing, seen)?;
+    confirm_voters(handle, seen.stored.membership()).await?;
     let update = MembershipUpdate::Nodes(with_witness(seen.stored.membership(), id));
     write(handle, seen.term, *seen.stored.log_id(), update)
         .await
@@ -201,6 +204,17 @@ fn begin<'a>(
         return Err(again("earlier entries are not applied yet"));
     }
     Ok(changing)
+}
+
+/// Checks that the other voter responds now and keeps up. A leader that has appended a detachment cannot take over.
+async fn confirm_voters(handle: &RaftHandle, membership: &RaftMembership) -> Result<(), ChangeError> {
+    let Some(peer) = membership.voter_ids().find(|id| *id != handle.own.0) else {
+        return Ok(());
+    };
+    let limit =
+        handle.liveness.lease + 2 * (handle.liveness.round_trip() + handle.liveness.health().sync_latency);
+    let confirmed = tokio::time::timeout(limit, wait_for_successor(handle, MemberId(peer))).await;
+    confirmed.map_err(|_| ChangeError::Again("the other voter does not keep up".to_owned()))
 }
 
 fn must_detach(now: &RaftMembership, next: &RaftMembership) -> bool {

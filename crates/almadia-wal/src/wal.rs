@@ -155,6 +155,15 @@ impl Wal {
         }
     }
 
+    /// Requests a sync of the commit hint, by writing the current vote again. Does nothing without a vote.
+    pub fn sync_committed(&self) {
+        if self.vote().is_some() {
+            self.request(Box::new(drop), |state, done| {
+                WriteRequest::Vote(state.metadata.vote.expect("a vote is never removed"), done)
+            });
+        }
+    }
+
     /// Reads entries in `from..to_exclusive`, limited to the end of the log and to `bytes_max`, but at least one if any
     /// exists. Old entries are read from disk and verified.
     pub fn read(

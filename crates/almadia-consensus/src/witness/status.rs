@@ -31,7 +31,8 @@ impl Witness {
             let local = self.local();
             let applied = Some((local.claimant.applied_role, local.claimant.applied.0));
             if local.is_paired() && std::mem::replace(&mut persisted, applied) != applied {
-                self.persist_commit_index();
+                // Eligibility depends on the applied entries, and must survive a power loss.
+                self.parts.wal.sync_committed();
             }
             self.publish_report(&local);
             let state = Some(self.state(&local));
@@ -40,14 +41,6 @@ impl Witness {
             } else if logged != state && current.1.elapsed() >= LOGGED_AFTER {
                 logged = state.inspect(log);
             }
-        }
-    }
-
-    /// Eligibility depends on the applied entries, so it must survive a power loss. The WAL syncs its commit index
-    /// only together with another record. openraft saves votes on this thread, so the vote cannot change meanwhile.
-    fn persist_commit_index(&self) {
-        if let Some(vote) = self.parts.wal.vote() {
-            self.parts.wal.save_vote(vote, Box::new(drop));
         }
     }
 

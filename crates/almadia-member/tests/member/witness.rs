@@ -239,6 +239,17 @@ async fn unusable_settings_are_named_and_attach_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn removing_a_failing_peer_does_not_prevent_the_takeover() {
+    let (pair, leader, hung) = Pair::start(true).await;
+    pair.syncs[&hung.id()].set(600 * SECOND);
+    let remove = async {
+        sleep(SECOND / 10).await;
+        leader.remove_member(hung.id()).await.unwrap();
+    };
+    tokio::join!(writes_within(&leader, 3 * SECOND), remove);
+}
+
+#[tokio::test(start_paused = true)]
 async fn removed_member_cannot_take_over() {
     let (_pair, leader, removed) = Pair::start(true).await;
     leader.remove_member(removed.id()).await.unwrap();
