@@ -19,6 +19,10 @@ pub struct LogReader {
 }
 
 impl LogReader {
+    pub(crate) fn new(wal: Wal, file_runtime: Option<Handle>) -> Self {
+        Self { wal, file_runtime }
+    }
+
     /// Reads one batch from the start of `from..to`. It is empty if the log does not have the first entry.
     pub(crate) async fn read_batch(&self, from: LogIndex, to: LogIndex) -> io::Result<Vec<RaftEntry>> {
         let wal = self.wal.clone();

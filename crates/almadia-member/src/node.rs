@@ -343,7 +343,6 @@ impl JoiningNode {
             recovery,
             published_name,
             mut start_options,
-            is_read_replica,
             ..
         } = self.opened;
         peer_identity.belongs_to(identity.cluster, identity.member);
@@ -374,7 +373,7 @@ impl JoiningNode {
         peer_identity.require_version(member.reads_cluster_version());
         member.check_changes_by(options.change_rules);
         let mut wished = target_size.size();
-        if is_read_replica {
+        if self.opened.is_read_replica {
             member.serve_as(ReadReplica::new(replica_ordinal, wished));
             // A replica does not know the target size of the voters.
             wished = watch::channel(None).1;

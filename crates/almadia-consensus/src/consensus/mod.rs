@@ -178,10 +178,7 @@ impl Consensus {
         let mut applier = Applier::new(parts.store, own, parts.sink, metrics.clone(), liveness.clone());
         applier.pace = options.apply_pace;
         let runtime = options.apply_runtime.clone().unwrap_or_else(Handle::current);
-        let reader = LogReader {
-            wal: wal.clone(),
-            file_runtime: options.apply_runtime,
-        };
+        let reader = LogReader::new(wal.clone(), options.apply_runtime);
         let (machine, view) =
             StateMachine::new(applier, reader.clone(), keeper.clone(), runtime).map_err(ended)?;
         let (checkpoint, term) = (machine.newest_checkpoint(), saved_term.clone());

@@ -1,4 +1,4 @@
-//! Plans the faults of a pair, and aims further ones at each step of a takeover.
+//! Plans a pair's faults, and aims further ones at each step of a takeover.
 
 use super::failover::HUNG_MS;
 use super::store::{SimWitness, StoreFault};
