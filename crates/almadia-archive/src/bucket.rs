@@ -1,6 +1,6 @@
 //! Uploads and downloads files in one S3 bucket folder, using bounded memory.
 
-mod settings;
+pub(crate) mod settings;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -316,7 +316,7 @@ fn mentions(message: &str, words: &[&str]) -> bool {
 
 /// Returns the store's error code and message, or the root cause. The rest of the response may echo the request's
 /// token.
-fn reason(error: &(dyn Error + 'static)) -> String {
+pub fn reason(error: &(dyn Error + 'static)) -> String {
     let text = std::iter::successors(Some(error), |&error| error.source())
         .last()
         .unwrap_or(error)

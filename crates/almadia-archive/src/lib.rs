@@ -14,7 +14,8 @@ use std::path::Path;
 
 use almadia_client::error::CommandError;
 
-pub use bucket::DeleteOutcome;
+pub use bucket::settings::for_bucket as s3_settings;
+pub use bucket::{DeleteOutcome, reason as s3_error_reason};
 
 /// Converts an I/O error on `path` to a command error.
 pub fn cannot_use(path: &Path) -> impl Fn(std::io::Error) -> CommandError {

@@ -297,7 +297,17 @@ impl Cluster {
                 break;
             }
         }
-        Err(failures.into_error(self.names()))
+        Err(self.give_up(failures).await)
+    }
+
+    async fn give_up(&self, mut failures: CallFailures) -> CommandError {
+        if let Some(reason) = &mut failures.not_served
+            && let Some(endpoint) = reason.strip_suffix(": no leader")
+            && let Some(address) = self.addresses.iter().find(|one| one.authority == endpoint)
+        {
+            crate::witness_probe::explain(address, reason).await;
+        }
+        failures.into_error(self.names())
     }
 
     /// Makes one attempt on one member, logging in first if there are credentials but no token.

@@ -123,7 +123,7 @@ impl CommandError {
     }
 
     /// Returns the cause without the advice, which assumes a single request and may mislead for multi-request commands.
-    pub(crate) fn into_cause(self) -> String {
+    pub fn into_cause(self) -> String {
         match self {
             Self::Unreachable { reason, .. } | Self::NotServed { reason, .. } | Self::Unknown { reason } => {
                 reason

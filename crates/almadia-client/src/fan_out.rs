@@ -189,7 +189,11 @@ pub fn somebody<T>(asked: &[EndpointResponse<T>]) -> Result<(), CommandError> {
         .iter()
         .map(|asked| asked.address.authority.as_str())
         .collect();
-    let reason = asked.iter().find_map(|asked| asked.answer.as_ref().err());
+    let mut reasons = asked.iter().filter_map(|asked| asked.answer.as_ref().err());
+    let reason = reasons
+        .clone()
+        .find(|reason| crate::witness_probe::is_explained(reason))
+        .or(reasons.next());
     Err(CommandError::Unreachable {
         endpoints: endpoints.join(", "),
         reason: reason.cloned().unwrap_or_default(),

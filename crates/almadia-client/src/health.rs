@@ -57,6 +57,7 @@ pub async fn run_as(
 ) -> Result<Report, CommandError> {
     let addresses = fan_out::addresses(&arguments.each, cluster).await?;
     let mut asked = fan_out::ask_as(cluster, addresses, read_key).await;
+    crate::witness_probe::explain_all(&mut asked).await;
     fan_out::somebody_unless_etcdctl(&asked)?;
     let alarms = alarms(&mut asked, cluster).await?;
     let mut report = render(&asked, &alarms);

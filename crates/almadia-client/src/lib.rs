@@ -78,6 +78,7 @@ mod usage_output;
 pub mod user;
 pub mod version;
 pub mod watch;
+mod witness_probe;
 pub mod words;
 
 use std::process::ExitCode;

@@ -106,6 +106,11 @@ impl Security {
         Self::of(arguments, |name| std::env::var(name).ok())
     }
 
+    /// Builds the settings from the flags alone, for a cluster that etcdctl's variables do not describe.
+    pub fn ignoring_environment(arguments: &TlsArguments) -> Self {
+        Self::of(arguments, |_| None)
+    }
+
     fn of(arguments: &TlsArguments, variable: impl Fn(&str) -> Option<String>) -> Self {
         let variable = |name: &str| variable(name).filter(|text| !text.is_empty());
         let path =

@@ -23,6 +23,7 @@ use super::startup_probe;
 use super::status_cluster;
 use super::status_health;
 use super::status_table;
+use super::witness_probe;
 
 const LOGIN_FAILED: &str = "the member is running, but no login has succeeded; a password login needs a quorum, unlike \
                             a client certificate";
@@ -80,6 +81,7 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
     {
         status.answer = Err(LOGIN_FAILED.to_owned());
     }
+    witness_probe::explain_all(&mut statuses).await;
     let answered = fan_out::responders(&statuses);
     let told = match fan_out::somebody(&statuses) {
         // A member that is stalled or cut off would report that there is no leader.
@@ -149,7 +151,8 @@ fn leader_address(statuses: &[MemberStatus]) -> Option<&Address> {
 
 /// Whether the error comes from a member that is starting, has no leader, or is catching up with it.
 fn is_running(status: &MemberStatus) -> bool {
-    matches!(&status.answer, Err(reason) if reason.starts_with(NOT_YET) || reason == LOGIN_FAILED || reason.ends_with("leader"))
+    matches!(&status.answer, Err(reason) if reason.starts_with(NOT_YET) || reason == LOGIN_FAILED
+        || witness_probe::is_explained(reason) || reason.ends_with("leader"))
 }
 
 /// Requests the status of all addresses concurrently, and returns the responses in the same order.

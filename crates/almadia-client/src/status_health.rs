@@ -19,6 +19,7 @@ pub(crate) fn add(report: &mut Report, facts: &ClusterFacts) {
     report
         .text
         .extend(election_line(&facts.endpoints).unwrap_or_default().bytes());
+    report.text.extend(witness_lines(&responses).bytes());
     if let Some(line) = version_line(&responses) {
         report.text.extend(line.bytes());
     }
@@ -32,6 +33,10 @@ pub(crate) fn add(report: &mut Report, facts: &ClusterFacts) {
         {
             member["health"] = as_json(health);
             member["leadership_age_ms"] = json!(health.leadership_age_ms);
+            if !health.witness_state.is_empty() {
+                member["witness"] =
+                    json!({ "state": health.witness_state, "description": health.witness_description });
+            }
             if health.cluster_version != 0 {
                 let hold = Some(&health.cluster_version_hold).filter(|hold| !hold.is_empty());
                 member["cluster_version"] = json!(health.cluster_version);
@@ -73,6 +78,17 @@ fn version_line(responses: &[&MemberHealthResponse]) -> Option<String> {
         )
     });
     Some(format!("cluster version: {version}{reason}\n"))
+}
+
+/// Formats each distinct state of the witness. The members differ if only one of them reaches the store or its peer.
+fn witness_lines(responses: &[&MemberHealthResponse]) -> String {
+    let descriptions = responses.iter().map(|health| &health.witness_description);
+    let distinct = std::collections::BTreeSet::from_iter(descriptions.filter(|text| !text.is_empty()));
+    String::from_iter(
+        distinct
+            .into_iter()
+            .map(|text| format!("witness: {}\n", without_controls(text))),
+    )
 }
 
 /// Summarizes a member's problems, or returns `None` if it is healthy.

@@ -157,6 +157,11 @@ pub trait Backend:
         None
     }
 
+    /// Returns the state of the witness, or `None` without `--witness`.
+    fn witness_state(&self) -> Option<almadia_member::WitnessState> {
+        None
+    }
+
     /// Returns the cluster time in milliseconds since the Unix epoch, or `None` if it is not known yet.
     fn cluster_time_ms(&self) -> Option<u64> {
         None
@@ -304,6 +309,10 @@ impl Backend for Member {
 
     fn cluster_version_status(&self) -> Option<almadia_member::ClusterVersionStatus> {
         Some(Self::cluster_version_status(self))
+    }
+
+    fn witness_state(&self) -> Option<almadia_member::WitnessState> {
+        self.witness_status().map(|status| status.state)
     }
 
     fn survey(&self) -> impl Future<Output = Result<ClusterStatus, LeaderRequestError>> + Send {

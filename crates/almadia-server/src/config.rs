@@ -19,13 +19,15 @@ pub use almadia_consensus::BatchDelay;
 use almadia_consensus::Settings;
 use almadia_identity::MEMBERS_MAX;
 use almadia_identity::NAME_BYTES_MAX;
-use almadia_member::ChangeRules;
 use almadia_member::bootstrap::{InitialPeer, InitialState};
 use almadia_member::node::ForceNewCluster;
+use almadia_member::{ChangeRules, WitnessStore};
 use almadia_net::initial_cluster::{self, InitialClusterError};
 use almadia_net::tls::{PEER_CERTIFICATE_FLAGS, TlsSettings};
 use almadia_net::url::{ConfiguredUrl, UrlError};
+use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use urls::FlagUrls;
 
@@ -133,6 +135,8 @@ pub struct CheckedConfig {
     pub(crate) is_read_replica: bool,
     pub(crate) wal_dir: Option<PathBuf>,
     pub(crate) cluster_version_max: ClusterVersion,
+    /// The wrapper preserves the auto traits of this public type.
+    pub(crate) witness: Option<Arc<AssertUnwindSafe<Arc<dyn WitnessStore>>>>,
     /// The original `--name`, if DNS discovery has replaced the name in `config`.
     pub(crate) published_name: Option<String>,
 }
@@ -149,6 +153,7 @@ impl CheckedConfig {
             is_read_replica: false,
             wal_dir: None,
             cluster_version_max: ClusterVersion::LATEST,
+            witness: None,
             published_name: None,
         }
     }
@@ -178,6 +183,13 @@ impl CheckedConfig {
     #[must_use]
     pub fn with_read_replica(mut self, is_read_replica: bool) -> Self {
         self.is_read_replica = is_read_replica;
+        self
+    }
+
+    /// Sets `--witness`, with which either of two voters can continue alone.
+    #[must_use]
+    pub fn with_witness(mut self, store: Arc<dyn WitnessStore>) -> Self {
+        self.witness = Some(Arc::new(AssertUnwindSafe(store)));
         self
     }
 

@@ -311,13 +311,16 @@ impl Server {
         let disk = wal_dir.as_ref().map_or(disk, WalDirectory::disk);
         let budgets = memory::MemoryLimits::follow(config.memory_bytes_max);
         let options = node_options(config, peers, &budgets);
-        let opened = Node::open_with(options, disk.clone(), random, &checked.force_new_cluster)?
+        let mut opened = Node::open_with(options, disk.clone(), random, &checked.force_new_cluster)?
             .with_published_name(checked.published_name.clone())
             .with_read_replica(checked.is_read_replica)
             .with_apply_runtime(apply.clone())
             .with_batch_delay(checked.batch_delay)
             .with_wall_clock(Arc::new(unix_time_ms))
             .with_max_cluster_version(checked.cluster_version_max);
+        if let Some(store) = &checked.witness {
+            opened = opened.with_witness(store.0.clone());
+        }
         // Only now, so that a directory with an unusable identity stays unchanged.
         let marker = Marker::write(&config.data_dir, disk);
         let local_peer = LocalPeer::from(opened.peer_identity().clone())

@@ -13,7 +13,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["status", "health", "endpoint", "hashkv", "log"],
     ),
     ("Usage and quota commands", &["du", "top", "quota"]),
-    ("Membership commands", &["members", "member", "move-leader"]),
+    (
+        "Membership commands",
+        &["members", "member", "move-leader", "witness"],
+    ),
     (
         "Maintenance commands",
         &["compact", "defrag", "alarm", "downgrade"],

@@ -17,6 +17,7 @@ use almadia_cli::usage_commands;
 use almadia_client::command_line::{self, Dialect};
 use almadia_client::{cert, error, etcdutl, global, login, migrate};
 use almadia_testbed::demo;
+use almadia_witness_stores::command as witness;
 use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
 
 /// Replaces the default allocator, whose locking and delayed release of memory slow down small-value workloads.
@@ -95,7 +96,7 @@ Examples:
   almadia server --config-file almadia.yaml")]
     Server(server::Flags),
     /// Run a local demo cluster.
-    Demo(demo::Flags),
+    Demo(demo::DemoArguments),
     #[command(flatten)]
     Client(commands::ClientCommand),
     #[command(flatten)]
@@ -110,6 +111,9 @@ Examples:
     Kube(Box<almadia_undo::KubeArguments>),
     /// Benchmark an Almadia or etcd cluster, or compare two clusters.
     Bench(Box<almadia_bench::BenchCommand>),
+    /// Test the witness of a two-member cluster.
+    #[command(subcommand)]
+    Witness(witness::WitnessCommand),
     /// Generate and inspect TLS certificates.
     #[command(subcommand)]
     Cert(cert::CertCommand),
@@ -183,7 +187,7 @@ fn run(program: AlmadiaCli, matches: &ArgMatches) -> ExitCode {
             server::fit_allocator_to_budget(&flags);
             server::run(flags)
         }
-        Command::Demo(flags) => demo::run(flags, program.global.output),
+        Command::Demo(arguments) => demo::run_with(&arguments, program.global.output),
         Command::Client(commands::ClientCommand::Migrate(arguments))
             if matches
                 .subcommand_matches("migrate")
@@ -220,6 +224,7 @@ fn run(program: AlmadiaCli, matches: &ArgMatches) -> ExitCode {
                     .map_err(error::CommandError::failed),
             )
         }
+        Command::Witness(command) => almadia_client::finish(witness::run(command, program.global.output)),
         Command::Cert(command) => cert::run(&command, program.global.output),
         Command::Completions(arguments) => {
             let printed = completions::run(&arguments, &mut AlmadiaCli::command());

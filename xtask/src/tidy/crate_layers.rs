@@ -48,6 +48,7 @@ const TOOLS: &[Row] = &[
     ("archive", "command disk store proto snapshot client"),
     ("undo", "store proto snapshot client kube archive"),
     ("backup", "command disk metrics pacing wal store identity data-dir proto snapshot client archive undo"),
+    ("witness-stores", "command witness data-dir net proto client archive"),
     ("testbed", "proto client"),
     ("cli", "client undo testbed"),
     ("bench", "net proto client testbed"),
@@ -58,7 +59,7 @@ const OTHERS: &[Row] = &[
     (
         "almadia",
         "command disk metrics pacing identity data-dir net snapshot member server etcd \
-         client undo backup testbed cli bench",
+         client undo backup witness-stores testbed cli bench",
     ),
     ("xtask", ""),
 ];
@@ -85,7 +86,7 @@ const RESERVED: &[(&str, &str, &str)] = &[
     ),
     (
         "clap",
-        "client archive undo backup testbed cli bench almadia",
+        "client archive undo backup witness-stores testbed cli bench almadia",
         "only the command-line crates parse flags",
     ),
     (

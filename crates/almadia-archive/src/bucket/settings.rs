@@ -26,7 +26,7 @@ const LOGINS: [&[Setting]; 5] = [
 ];
 
 /// Builds the client configuration for the given bucket.
-pub(super) fn for_bucket(name: &str) -> Result<AmazonS3Builder, CommandError> {
+pub fn for_bucket(name: &str) -> Result<AmazonS3Builder, CommandError> {
     let settings = from_environment()?.with_bucket_name(name);
     let value = |setting| settings.get_config_value(&setting);
     let is_virtual = value(Setting::VirtualHostedStyleRequest)

@@ -70,6 +70,10 @@ impl<B: Backend> GuardedBackend<B> {
         self.unchecked.cluster_version_status()
     }
 
+    pub(crate) fn witness_state(&self) -> Option<almadia_member::WitnessState> {
+        self.unchecked.witness_state()
+    }
+
     pub(crate) fn cluster_time_ms(&self) -> Option<u64> {
         self.unchecked.cluster_time_ms()
     }

@@ -7,20 +7,20 @@ use crate::backend::{Backend, HealthProblem};
 use crate::context::ServiceContext;
 use crate::error::ApiError;
 use crate::proto::etcdserverpb::AlarmType;
+use almadia_member::WitnessState;
 use serde_json::json;
 use std::fmt::Write;
 use tonic::body::Body;
 use tonic::codegen::http::{Response, StatusCode};
 
-const AWAITS_VOTE: &str = "this new member does not vote yet";
-
 /// The checks of `/livez`.
 static LIVE: [ProbeCheck; 1] = [ProbeCheck::View];
 
 /// The checks of `/readyz`.
-static READY: [ProbeCheck; 6] = [
+static READY: [ProbeCheck; 7] = [
     ProbeCheck::NotStopping,
     ProbeCheck::Disk,
+    ProbeCheck::Witness,
     ProbeCheck::DataCorruption,
     ProbeCheck::SerializableRead,
     ProbeCheck::LinearizableRead,
@@ -32,6 +32,8 @@ pub(super) enum ProbeCheck {
     NotStopping,
     /// The disk is not significantly less healthy than the disks of a majority of members.
     Disk,
+    /// The member is not waiting for a peer that has taken over. The witness's store may be down.
+    Witness,
     /// The member can read its own state. This needs no quorum, because quorum loss must not trigger a restart.
     View,
     DataCorruption,
@@ -145,7 +147,21 @@ async fn unhealthy<B: Backend>(
     if let Err(error) = shared.check_readable(serializable).await {
         return Some(format!("RANGE ERROR:{}", error.code_and_text().1));
     }
-    (!serializable && shared.backend.awaits_vote()).then(|| AWAITS_VOTE.to_owned())
+    missing_vote(shared).filter(|_| !serializable)
+}
+
+/// Returns why a member that was added as a voter does not vote.
+fn missing_vote<B: Backend>(shared: &ServiceContext<B>) -> Option<String> {
+    shared
+        .backend
+        .awaits_vote()
+        .then(|| match shared.backend.witness_state() {
+            Some(WitnessState::Degraded(peer) | WitnessState::Waiting(peer)) => {
+                format!("{peer} has taken over, and this member has not regained its vote yet")
+            }
+            None | Some(WitnessState::Unused(_)) => "this new member does not vote yet".to_owned(),
+            Some(_) => "this member's promotion to voter is in progress".to_owned(),
+        })
 }
 
 /// Returns the disk problem that fails the readiness check, if any.
@@ -162,6 +178,9 @@ async fn probe<B: Backend>(
 ) -> Response<Body> {
     let (mut text, mut all_right, mut has_new_failure) = (String::new(), true, false);
     for check in checks.iter().filter(|check| !query.excludes(check.name())) {
+        if *check == ProbeCheck::Witness && shared.backend.witness_state().is_none() {
+            continue;
+        }
         let looked = check.look(shared).await;
         has_new_failure |= shared
             .metrics
@@ -170,15 +189,22 @@ async fn probe<B: Backend>(
         // Writing into a string never fails.
         let _ = match &looked {
             // Only worth a line when they fail: etcd has no such checks.
-            Ok(()) if matches!(check, ProbeCheck::NotStopping | ProbeCheck::Disk) => Ok(()),
+            Ok(())
+                if matches!(
+                    check,
+                    ProbeCheck::NotStopping | ProbeCheck::Disk | ProbeCheck::Witness
+                ) =>
+            {
+                Ok(())
+            }
             Ok(()) => writeln!(text, "[+]{} ok", check.name()),
             Err(reason) => {
                 all_right = false;
                 writeln!(text, "[-]{} failed: {reason}", check.name())
             }
         };
-        // The reads that follow would wait for the disk, and the prober would time out without learning the cause.
-        if looked.is_err() && *check == ProbeCheck::Disk {
+        // The reads that follow would wait too, and the prober would time out without learning the cause.
+        if looked.is_err() && matches!(check, ProbeCheck::Disk | ProbeCheck::Witness) {
             break;
         }
     }
@@ -201,6 +227,7 @@ impl ProbeCheck {
         match self {
             Self::NotStopping => "not_stopping",
             Self::Disk => "disk",
+            Self::Witness => "witness",
             Self::DataCorruption => "data_corruption",
             // etcd's name for this check.
             Self::View | Self::SerializableRead => "serializable_read",
@@ -216,6 +243,10 @@ impl ProbeCheck {
             Self::NotStopping if shared.backend.is_stopping() => Err("the member is stopping".to_owned()),
             Self::NotStopping => Ok(()),
             Self::Disk => disk_problem(shared).map_or(Ok(()), |problem| Err(problem.to_string())),
+            Self::Witness => match shared.backend.witness_state() {
+                Some(state @ WitnessState::Waiting(_)) => Err(state.to_string()),
+                _ => Ok(()),
+            },
             Self::View => {
                 shared.current_header();
                 Ok(())
@@ -232,8 +263,7 @@ impl ProbeCheck {
             Self::NonLearner if shared.backend.is_restricted_learner() => {
                 Err("not supported for learner".to_owned())
             }
-            Self::NonLearner if shared.backend.awaits_vote() => Err(AWAITS_VOTE.to_owned()),
-            Self::NonLearner => Ok(()),
+            Self::NonLearner => missing_vote(shared).map_or(Ok(()), Err),
         }
     }
 }

@@ -42,6 +42,10 @@ async fn get<B: Backend>(
         response.max_cluster_version = status.version_max.0;
         response.cluster_version_hold = status.hold.unwrap_or_default();
     }
+    if let Some(state) = shared.backend.witness_state() {
+        response.witness_state = state.name().to_owned();
+        response.witness_description = state.to_string();
+    }
     Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 

@@ -4,6 +4,7 @@
 
 mod screen;
 mod show;
+mod witness;
 
 use crate::local::{LocalCluster, Plan, new_directory};
 use almadia_client::foreground::Foreground;
@@ -22,6 +23,7 @@ use std::process::ExitCode;
 Examples:
   almadia demo
   almadia demo --members 5
+  almadia demo --witness       two members that survive the loss of either
   almadia demo --keep          leave the cluster running, and print how to use and stop it")]
 pub struct Flags {
     /// Number of members.
@@ -36,6 +38,17 @@ pub struct Flags {
     /// Directory for data and logs [default: a new temporary directory].
     #[arg(long, value_name = "DIR")]
     pub directory: Option<PathBuf>,
+}
+
+/// All arguments of `almadia demo`. [`Flags`] is exhaustive, so new ones belong here.
+#[derive(Debug, Clone, clap::Args)]
+#[non_exhaustive]
+pub struct DemoArguments {
+    #[command(flatten)]
+    flags: Flags,
+    /// Run two members and a witness, and show a takeover.
+    #[arg(long, conflicts_with = "members")]
+    witness: bool,
 }
 
 /// The outcome of the demo.
@@ -70,9 +83,20 @@ impl DemoOutcome {
 
 /// Runs the demo. The exit code indicates whether all checks passed.
 pub fn run(flags: Flags, output: Output) -> ExitCode {
+    run_with(
+        &DemoArguments {
+            flags,
+            witness: false,
+        },
+        output,
+    )
+}
+
+/// Like [`run`], with all arguments.
+pub fn run_with(arguments: &DemoArguments, output: Output) -> ExitCode {
     let performed = Foreground::with_threads(2)
         .map_err(|error| error.to_string())
-        .and_then(|foreground| foreground.block_on(perform(&flags, output)));
+        .and_then(|foreground| foreground.block_on(perform(arguments, output)));
     performed.unwrap_or_else(|reason| {
         tell(format_args!("almadia demo: {reason}"));
         ExitCode::FAILURE
@@ -80,17 +104,22 @@ pub fn run(flags: Flags, output: Output) -> ExitCode {
 }
 
 /// Runs the demo until it completes or is interrupted, then keeps or removes the directory according to the flags.
-async fn perform(flags: &Flags, output: Output) -> Result<ExitCode, String> {
+async fn perform(
+    DemoArguments { flags, witness }: &DemoArguments,
+    output: Output,
+) -> Result<ExitCode, String> {
     // Before anything exists that needs a clean-up.
     let mut interrupt = Interrupt::new().map_err(|error| error.to_string())?;
-    let plan = plan(flags)?;
+    let mut plan = plan(flags)?;
+    let witness = witness.then(|| witness::start(&mut plan)).transpose();
+    let witness = witness.map_err(|error| format!("cannot start the witness: {error}"))?;
     let directory = &plan.directory;
     let cluster =
         LocalCluster::new(plan.clone()).map_err(|error| format!("cannot find free ports: {error}"))?;
-    let mut show = DemoRun::new(DemoPrinter::new(output == Output::Json), cluster);
+    let mut show = DemoRun::new(DemoPrinter::new(output == Output::Json), cluster, witness);
     show.screen.line(format!(
         "almadia demo: {} members on this machine, data and logs in {}",
-        flags.members,
+        plan.members,
         directory.display()
     ));
     let end = tokio::select! {
@@ -108,6 +137,7 @@ async fn perform(flags: &Flags, output: Output) -> Result<ExitCode, String> {
         return Ok(ExitCode::SUCCESS);
     }
     show.cluster.kill_all();
+    show.witness.iter_mut().for_each(LocalCluster::kill_all);
     // After a failure the data help to find the reason.
     if flags.keep_data || matches!(end, DemoOutcome::Failed(_)) {
         show.screen

@@ -57,12 +57,14 @@ pub struct DemoRun {
     /// The results so far.
     pub facts: DemoResults,
     urls: Vec<String>,
-    members: RemoteCluster,
+    pub(super) members: RemoteCluster,
+    /// The cluster that arbitrates between two members.
+    pub(super) witness: Option<LocalCluster>,
 }
 
 impl DemoRun {
     /// Creates a demo without starting it.
-    pub fn new(screen: DemoPrinter, cluster: LocalCluster) -> Self {
+    pub fn new(screen: DemoPrinter, cluster: LocalCluster, witness: Option<LocalCluster>) -> Self {
         let urls = cluster.client_urls();
         Self {
             members: RemoteCluster::at(&urls).expect("URLs of our own"),
@@ -70,6 +72,7 @@ impl DemoRun {
             cluster,
             facts: DemoResults::default(),
             urls,
+            witness,
         }
     }
 
@@ -78,11 +81,24 @@ impl DemoRun {
     /// # Errors
     /// Fails on an error or a failed check.
     pub async fn run(&mut self) -> Result<(), String> {
-        let leader = self.start_members().await?;
+        let mut leader = self.start_members().await?;
         self.write_and_read().await?;
+        if self.witness.is_some() {
+            self.show_protection().await?;
+            // A slow machine may have caused a takeover meanwhile.
+            self.facts.terms.clear();
+            leader = self.wait_for_leader(0).await?;
+        }
         let (history, leader) = self.kill_leader(leader).await?;
         self.prove_nothing_lost(&history, leader.ordinal).await?;
-        self.restart(leader.ordinal).await?;
+        if self.witness.is_some() {
+            let survivor = 1 - leader.ordinal;
+            self.restart_alone(leader.ordinal, survivor).await?;
+            self.restart(survivor).await?;
+            self.show_protection().await?;
+        } else {
+            self.restart(leader.ordinal).await?;
+        }
         self.compare_members(&history).await
     }
 
@@ -103,6 +119,12 @@ impl DemoRun {
                 member.name, member.client_url, member.peer_url
             );
             self.screen.note(line);
+        }
+        if let Some(witness) = &self.witness {
+            self.screen.note(format!(
+                "witness    {}, one record in a separate cluster",
+                super::witness::url(witness)
+            ));
         }
         let leader = self.wait_for_leader(0).await?;
         let elapsed = start.elapsed().as_secs_f64();
@@ -312,6 +334,7 @@ impl DemoRun {
     pub fn hand_over(&mut self, directory: &Path) {
         let pids: Vec<String> = (0..self.urls.len())
             .filter_map(|ordinal| self.cluster.pid(ordinal))
+            .chain(self.witness.as_mut().and_then(|witness| witness.pid(0)))
             .map(|pid| pid.to_string())
             .collect();
         let endpoints = self.urls.join(",");
@@ -337,6 +360,7 @@ impl DemoRun {
             self.screen.line(line);
         }
         self.cluster.let_go();
+        self.witness.iter_mut().for_each(LocalCluster::let_go);
     }
 }
 

@@ -7,7 +7,7 @@ use super::distributed_tracing::TracingConfig;
 use super::log::{LogFormat, LogOutput};
 use super::table::{self, SettingSupport};
 use super::values::{RawSettings, asks_for_nothing};
-use super::{ConfigError, data_dir, discovery, leader_priority, ordinals, read_replica, tls};
+use super::{ConfigError, data_dir, discovery, leader_priority, ordinals, read_replica, tls, witness};
 use almadia_client::parse;
 use almadia_command::{ClusterVersion, GroupId};
 use almadia_etcd::proto::almadia_v1::Quota;
@@ -22,6 +22,7 @@ use almadia_server::config::{
     parse_initial_cluster,
 };
 use almadia_server::discovery::SrvDiscovery;
+use almadia_witness_stores::WitnessConfig;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -94,6 +95,7 @@ pub struct Settings {
 pub(super) struct StartupSettings {
     /// The checked form of [`Settings::server`].
     pub(super) checked: CheckedConfig,
+    pub(super) witness: Option<WitnessConfig>,
     pub(super) discovery: Option<SrvDiscovery>,
     /// The WAL directory of an etcd member to import, from `--wal-dir`.
     pub(super) etcd_wal_dir: Option<PathBuf>,
@@ -154,6 +156,7 @@ impl Settings {
             warnings,
         };
         let startup = StartupSettings {
+            witness: witness::read(values, &settings.server)?,
             checked,
             discovery,
             etcd_wal_dir: wal_dir,

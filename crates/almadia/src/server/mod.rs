@@ -34,6 +34,7 @@ mod tls;
 mod typed;
 mod values;
 mod variables;
+mod witness;
 mod yaml;
 
 pub use allocator::fit_allocator_to_budget;
@@ -75,11 +76,16 @@ fn load_for_start(
 ) -> Result<(Settings, StartupSettings, Option<RootPasswordSetting>), ConfigError> {
     let mut values = RawSettings::gather(&flags.given, &environment(), |path| std::fs::read(path))?;
     values.host = host::own_address(|path| std::fs::read_to_string(path).ok());
-    let (mut settings, startup) = Settings::check(&values)?;
+    let (mut settings, mut startup) = Settings::check(&values)?;
     settings.read_keys(|path| std::fs::read(path))?;
     variables::check_encoding(&mut settings.warnings)?;
     let bcrypt_cost = settings.edge.auth.bcrypt_cost;
     let password = RootPasswordSetting::load(&values, &environment(), bcrypt_cost, &mut settings.warnings)?;
+    if let Some(config) = startup.witness.take() {
+        startup.checked = startup
+            .checked
+            .with_witness(config.open().map_err(witness::invalid)?);
+    }
     Ok((settings, startup, password))
 }
 

@@ -37,6 +37,29 @@ fn demo_succeeds_and_cleans_up() {
     assert!(!directory.exists(), "data is left behind");
 }
 
+#[test]
+fn witness_demo_shows_each_state_and_cleans_up() {
+    let place = tempfile::tempdir().unwrap();
+    let directory = place.path().join("demo");
+    let output = Command::new(PROGRAM)
+        .args(["demo", "--witness", "--directory"])
+        .arg(&directory)
+        .output()
+        .unwrap();
+    let text = succeeded(&output);
+    let mut lines = text.lines();
+    for expected in [
+        "protected",
+        "degraded: only almadia-",
+        "waiting for almadia-",
+        "protected",
+        "PASS",
+    ] {
+        assert!(lines.any(|line| line.contains(expected)), "{expected}: {text}");
+    }
+    assert!(!directory.exists(), "data is left behind");
+}
+
 /// No process or directory may remain after any signal, even a repeated one.
 #[test]
 fn interrupted_demo_cleans_up() {

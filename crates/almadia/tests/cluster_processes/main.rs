@@ -40,3 +40,4 @@ mod tls;
 mod unattended;
 mod undo;
 mod verify;
+mod witness;

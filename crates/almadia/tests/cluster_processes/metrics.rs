@@ -125,9 +125,10 @@ async fn metrics_match_golden_list() {
     );
 }
 
-/// Scrapes a member of a self-managed cluster with peer TLS, once it exports the conditional metrics.
+/// Scrapes a member of a self-managed cluster with peer TLS and a witness, once it exports the conditional metrics.
 async fn of_a_set() -> String {
-    let mut deployment = Deployment::of_set(1, 1);
+    let (_witness, url) = crate::witness::start_witness().await;
+    let mut deployment = Deployment::of_set_with(1, 1, &["--witness", &url]);
     let peer_url = deployment.cluster.members()[0]
         .peer_url
         .replace("http://", "https://");

@@ -10,6 +10,7 @@ pub const SECTIONS: &[(&str, &[Setting])] = &[
     ("Bootstrap", BOOTSTRAP),
     ("Self-managed clusters", SELF_MANAGED_CLUSTERS),
     ("Raft and membership", RAFT_AND_MEMBERSHIP),
+    ("Witness", WITNESS),
     ("Storage", STORAGE),
     ("Request limits", REQUEST_LIMITS),
     ("Client connections", CLIENT_CONNECTIONS),
@@ -270,6 +271,21 @@ const RAFT_AND_MEMBERSHIP: &[Setting] = &[
         "Maximum number of learners in the cluster",
     )
     .defaults_to("1"),
+];
+
+const WITNESS: &[Setting] = &[
+    Almadia.flag(
+        "witness",
+        "URL",
+        "Let either member of a two-member cluster continue alone, by claiming a record in this store: \
+         `s3://BUCKET/PREFIX`, configured with the `AWS_*` variables, or `etcd://HOST:PORT,.../PREFIX` for another \
+         etcd or Almadia cluster. Set the same URL on both members",
+    ),
+    Almadia.flag("witness-cacert", "FILE", "Connect to an etcd:// witness with TLS, and verify it with this CA bundle"),
+    Almadia.flag("witness-cert", "FILE", "Client certificate for an etcd:// witness"),
+    Almadia.flag("witness-key", "FILE", "Private key of --witness-cert"),
+    Almadia.flag("witness-user", "NAME", "User name for an etcd:// witness"),
+    Almadia.flag("witness-password-file", "FILE", "File with the password of --witness-user"),
 ];
 
 const STORAGE: &[Setting] = &[

@@ -1,0 +1,46 @@
+//! Finds out whether a member without a leader waits for a peer that has taken over.
+//!
+//! Its gRPC errors must be etcd's, and a login needs a leader, so only its readiness check has the reason.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::fan_out::EndpointResponse;
+use crate::global::Address;
+use crate::startup_probe;
+
+/// The longest delay of an error. After it, the error lacks the explanation.
+const PROBE_MAX: Duration = Duration::from_millis(300);
+
+/// Maximum response size to read. The reason is a single line.
+const RESPONSE_BYTES_MAX: u64 = 4096;
+
+/// Appends to the member's error for whom it waits, if it does.
+pub(crate) async fn explain(address: &Address, error: &mut String) {
+    let probe = Box::pin(startup_probe::get(address, "/readyz/witness", RESPONSE_BYTES_MAX));
+    if let Ok(Some(response)) = tokio::time::timeout(PROBE_MAX, probe).await
+        && let Some(reason) = response
+            .lines()
+            .find_map(|line| line.strip_prefix("[-]witness failed: "))
+    {
+        *error = format!("{error} ({})", crate::output::without_controls(reason));
+    }
+}
+
+/// Returns whether [`explain`] has added to this error.
+pub(crate) fn is_explained(error: &str) -> bool {
+    error.contains(" (waiting for ")
+}
+
+/// Applies [`explain`] to every error if no member has responded.
+pub(crate) async fn explain_all<T>(asked: &mut [EndpointResponse<T>]) {
+    if asked.iter().all(|one| one.answer.is_err()) {
+        join_all(
+            asked
+                .iter_mut()
+                .filter_map(|one| Some(explain(&one.address, one.answer.as_mut().err()?))),
+        )
+        .await;
+    }
+}
