@@ -5,7 +5,7 @@ use protox::prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor, M
 use std::fmt::Write;
 use std::path::Path;
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "mvccpb/kv.proto",
     "authpb/auth.proto",
     "etcdserverpb/rpc.proto",
@@ -15,6 +15,7 @@ const FILES: [&str; 11] = [
     "almadia/history.proto",
     "almadia/retention.proto",
     "almadia/usage.proto",
+    "almadia/diagnosis.proto",
     "grpc/health/v1/health.proto",
     "grpc/reflection/v1/reflection.proto",
 ];
@@ -35,7 +36,8 @@ const EXTENSIBLE: [&str; 2] = [
 ];
 
 /// Files whose messages and enumerations are all extensible.
-const EXTENSIBLE_FILES: [&str; 3] = [
+const EXTENSIBLE_FILES: [&str; 4] = [
+    "almadia/diagnosis.proto",
     "almadia/history.proto",
     "almadia/retention.proto",
     "almadia/usage.proto",

@@ -20,7 +20,7 @@ from grpc_client import Connection, message
 from load_scenarios import DATA, watch_request
 from network_scenarios import set_loss
 from sync_delay import HANG
-from testbed import Testbed, fill_volume
+from testbed import Testbed, fill_volume, shifted_clock
 
 from lib.member import Member
 from lib.outcome import fail
@@ -140,8 +140,7 @@ def expect_logged(member: Member, text: str) -> None:
 
 def skewed_clock(bed: Testbed) -> Iterator[Member]:
     victim, leader = pick(bed, "follower")
-    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
-    victim.env |= {"LD_PRELOAD": str(library), "FAKETIME": "+1h", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
+    victim.env |= shifted_clock("+1h")
     victim.start()
     with undisturbed(bed, leader):
         yield victim

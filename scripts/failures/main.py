@@ -53,7 +53,7 @@ def parse_options() -> argparse.Namespace:
         epilog=f"scenarios:\n{listing}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("patterns", nargs="*", metavar="SCENARIO", help="names or patterns; default: all but lasting-*")
+    parser.add_argument("patterns", nargs="*", metavar="SCENARIO", help="patterns; default: all but lasting-*, doctor-*")
     parser.add_argument("--short", action="store_true", help="the selection for CI, on Almadia only")
     parser.add_argument("--system", choices=["almadia", "etcd", "both"], help="default: both")
     parser.add_argument("--jobs", type=int, default=6, help="scenarios that mostly wait run this many at a time")
@@ -73,7 +73,7 @@ def parse_options() -> argparse.Namespace:
     )
     parser.add_argument("--etcd-cache", type=Path, required=True, help=argparse.SUPPRESS)
     options = parser.parse_args()
-    default = [name for name in SCENARIOS if not name.startswith("lasting-")]
+    default = [name for name in SCENARIOS if not name.startswith(("lasting-", "doctor-"))]
     options.patterns = options.patterns or (SHORT if options.short else default)
     options.system = options.system or ("almadia" if options.short else "both")
     for pattern in options.patterns:

@@ -7,7 +7,7 @@ import itertools
 import os
 import subprocess
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from clients import Probe, encode, seconds_until, serves_reads, status, try_call
@@ -16,7 +16,7 @@ from memory_limit import memory_limit
 from network import Network
 from sync_delay import SyncDelay
 
-from lib.cluster import Cluster, MemberSpec
+from lib.cluster import Cluster, MemberSpec, Tls
 from lib.member import LOOPBACK, Member
 from lib.outcome import fail, retryable, wait_for
 
@@ -58,6 +58,8 @@ class Testbed(contextlib.ExitStack):
         network: bool = False,
         volume_mib: int | None = 1024,
         budget_mib: int | None = None,
+        tls: Tls = "none",
+        prepare: Callable[[Cluster], None] = lambda _: None,
     ) -> None:
         """Starts the cluster. Each volume is a tmpfs, so syncs take only the injected time; None selects the disk."""
         if network:
@@ -77,7 +79,7 @@ class Testbed(contextlib.ExitStack):
                 wrapper += self.enter_context(memory_limit(self.cgroup, memory_goal_mib(budget_mib) * MIB))
             host = self.network.hosts[index] if network else LOOPBACK
             specs.append(MemberSpec(binary=self.binary, flags=flags, wrapper=wrapper, host=host))
-        self.cluster = Cluster(specs)
+        self.cluster = Cluster(specs, tls=tls)
         for member in self.cluster:
             member.log = self.directory / f"{member.name}.log"
             if volume_mib:
@@ -85,6 +87,7 @@ class Testbed(contextlib.ExitStack):
                 volume.mkdir()
                 mount_tmpfs(volume, volume_mib)
                 member.data_dir = volume / "data"
+        prepare(self.cluster)
         self.enter_context(self.cluster).start(timeout=60)
         for member in self.cluster:
             wait_for("the first write", functools.partial(self.put, member))
@@ -179,6 +182,14 @@ def fill_directory(directory: Path) -> Path:
         while True:
             file.write(bytes(MIB))
     return filler
+
+
+def shifted_clock(offset: str) -> dict[str, str]:
+    """Returns the environment that shifts a process's wall clock."""
+    # libfaketime names its shared memory by process ID, which is the same in many scenarios.
+    mount_tmpfs(Path("/dev/shm"), 1)
+    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
+    return {"LD_PRELOAD": str(library), "FAKETIME": offset, "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
 
 
 def reset_peak_memory(member: Member) -> None:

@@ -10,17 +10,15 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 import disk_scenarios
+import doctor_scenarios
 import lasting_scenarios
 import load_scenarios
 import member_scenarios
 import network_scenarios
 from testbed import Testbed
 
-SCENARIOS = {
-    scenario.name: scenario
-    for module in (disk_scenarios, load_scenarios, network_scenarios, member_scenarios, lasting_scenarios)
-    for scenario in module.SCENARIOS
-}
+MODULES = disk_scenarios, load_scenarios, network_scenarios, member_scenarios, lasting_scenarios, doctor_scenarios
+SCENARIOS = {scenario.name: scenario for module in MODULES for scenario in module.SCENARIOS}
 
 
 def main() -> None:

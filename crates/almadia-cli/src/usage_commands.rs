@@ -1,4 +1,4 @@
-//! Runs the commands that report and limit storage usage.
+//! Runs the commands that diagnose a cluster, and report and limit its usage.
 //!
 //! They are not variants of `ClientCommand`, because extending that exhaustive public enum would break the API.
 
@@ -7,7 +7,7 @@ use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
 use almadia_client::global::GlobalOptions;
 use almadia_client::login::LoginSource;
-use almadia_client::{du, quota, retention, top};
+use almadia_client::{doctor, du, quota, retention, top};
 
 /// The commands.
 #[derive(Debug, clap::Subcommand)]
@@ -23,6 +23,8 @@ pub enum UsageCommand {
     /// Manage the history that is kept for undo after a compaction.
     #[command(subcommand)]
     Retention(retention::RetentionCommand),
+    /// Explain what is wrong with the cluster, and what to do next.
+    Doctor(doctor::DoctorArguments),
 }
 
 /// Runs a command as the user that `login` returns, and returns its exit code.
@@ -39,12 +41,13 @@ pub fn run(
             let report = almadia_undo::snapshot_usage(arguments, from).await?;
             return report.print(output).map(|()| report.exit_code);
         }
-        let cluster = Cluster::new(global)?.with_login(login()?);
+        let connect = || Ok::<_, CommandError>(Cluster::new(global)?.with_login(login()?));
         let report = match command {
-            UsageCommand::Du(arguments) => du::run(arguments, &cluster).await?,
-            UsageCommand::Top(arguments) => top::run(arguments, output, &cluster).await?,
-            UsageCommand::Retention(command) => retention::run(command, &cluster).await?,
-            UsageCommand::Quota(command) => quota::run(command, &cluster).await?,
+            UsageCommand::Doctor(arguments) => doctor::run(arguments, connect).await?,
+            UsageCommand::Du(arguments) => du::run(arguments, &connect()?).await?,
+            UsageCommand::Top(arguments) => top::run(arguments, output, &connect()?).await?,
+            UsageCommand::Retention(command) => retention::run(command, &connect()?).await?,
+            UsageCommand::Quota(command) => quota::run(command, &connect()?).await?,
         };
         report.print(output).map(|()| report.exit_code)
     })

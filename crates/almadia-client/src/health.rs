@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use almadia_proto::almadia_v1::ClusterFacts;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{AlarmMember, RangeRequest, RangeResponse};
 use serde_json::{Value, json};
@@ -11,7 +12,6 @@ use tonic::{Response, Status};
 
 use super::cluster::{Cluster, patient_request};
 use super::defrag::took;
-use super::diagnosis::rules::ClusterFacts;
 use super::dialect::is_called_etcdctl;
 use super::error::{CommandError, EXIT_FAILED, EXIT_OK};
 use super::etcdctl::{EtcdctlFormat, Health, Kind, PrintableResponse};

@@ -17,6 +17,7 @@ pub mod del;
 mod diagnosis;
 mod dial;
 mod dialect;
+pub mod doctor;
 pub mod downgrade;
 pub mod du;
 pub mod elect;

@@ -16,6 +16,8 @@ use super::text::for_terminal;
 pub use super::text::{base64, column_widths, escaped, table, without_controls};
 pub use almadia_metrics::format_size as size;
 
+pub use almadia_diagnosis::text::shell_word;
+
 #[doc(hidden)]
 pub use self::StdoutState as Reader;
 

@@ -201,14 +201,18 @@ pub(crate) async fn add_reach(report: &mut Report, cluster: &Cluster, addresses:
             .await
     });
     let statuses = asked.await.into_iter().filter_map(|asked| asked.answer.ok());
-    let oldest = |status: &RetentionStatus| match status.retained_revision {
-        0 => status.oldest_revision,
-        revision => revision,
-    };
-    if let Some(status) = statuses.max_by_key(oldest) {
+    if let Some(status) = shortest_reach(statuses) {
         report.text.extend((describe_reach(&status) + "\n").bytes());
         report.json["retention"] = to_json(&status);
     }
+}
+
+/// Returns the status of the member that has the least history.
+pub(crate) fn shortest_reach(statuses: impl Iterator<Item = RetentionStatus>) -> Option<RetentionStatus> {
+    statuses.max_by_key(|status| match status.retained_revision {
+        0 => status.oldest_revision,
+        revision => revision,
+    })
 }
 
 /// Lists prefixes for a message.

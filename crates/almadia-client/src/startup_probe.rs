@@ -23,21 +23,42 @@ const ANSWER_BYTES_MAX: u64 = 16 * 1024;
 /// member can respond to other requests.
 pub async fn why(address: &Address) -> Option<String> {
     sleep(SILENCE).await;
+    reason(&get(address, "/readyz", ANSWER_BYTES_MAX).await?)
+}
+
+/// Returns the head and the body of the response to a GET, cut at `bytes_max`. The caller must apply a timeout.
+pub(crate) async fn get(address: &Address, path: &str, bytes_max: u64) -> Option<String> {
+    let host = address
+        .socket_path()
+        .map_or(address.authority.as_str(), |_| address.host());
+    let request = &format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
     match address.socket_path() {
-        Some(path) => probe(UnixStream::connect(path).await.ok()?, address).await,
-        None => probe(TcpStream::connect(&address.authority).await.ok()?, address).await,
+        Some(path) => probe(UnixStream::connect(path).await.ok()?, address, request, bytes_max).await,
+        None => {
+            probe(
+                TcpStream::connect(&address.authority).await.ok()?,
+                address,
+                request,
+                bytes_max,
+            )
+            .await
+        }
     }
 }
 
-async fn probe(stream: impl AsyncRead + AsyncWrite + Unpin, address: &Address) -> Option<String> {
-    let answer = if address.is_tls {
+async fn probe(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    address: &Address,
+    request: &str,
+    bytes_max: u64,
+) -> Option<String> {
+    if address.is_tls {
         let connector = address.security.connector().ok()?;
         let stream = connector.connect(address.host(), stream, &[b"http/1.1"]).await;
-        ask(stream.ok()?, address).await
+        ask(stream.ok()?, request, bytes_max).await.ok()
     } else {
-        ask(stream, address).await
-    };
-    reason(&answer.ok()?)
+        ask(stream, request, bytes_max).await.ok()
+    }
 }
 
 /// Completes if all of these members are still starting. Never completes if one is ready or unreachable.
@@ -51,14 +72,14 @@ pub async fn none_serves(addresses: Vec<Address>) {
     }
 }
 
-async fn ask<IO: AsyncRead + AsyncWrite + Unpin>(mut stream: IO, address: &Address) -> io::Result<String> {
-    let host = address
-        .socket_path()
-        .map_or(address.authority.as_str(), |_| address.host());
-    let request = format!("GET /readyz HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
+async fn ask<IO: AsyncRead + AsyncWrite + Unpin>(
+    mut stream: IO,
+    request: &str,
+    bytes_max: u64,
+) -> io::Result<String> {
     stream.write_all(request.as_bytes()).await?;
     let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
+    stream.take(bytes_max).read_to_end(&mut answer).await?;
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 

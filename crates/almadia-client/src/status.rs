@@ -38,7 +38,8 @@ and what a member that has not joined a cluster is waiting for. Use 'almadia hea
 serve requests. Exits with code 1 if a member does not respond, and with code 3 if none does.
 
 Warnings below the table report a slow disk, an empty data directory, a running migration, and a quorum that cannot
-bear another failure. A narrow terminal shows fewer columns; a pipe or a file receives all.
+bear another failure; 'almadia doctor' examines more. A narrow terminal shows fewer columns; a pipe or a file receives
+all.
 
 Examples:
   almadia status --cluster                    all members, through any endpoint

@@ -1,5 +1,6 @@
 //! Adds the cluster's size and the leader's current activity to `almadia status`.
 
+use almadia_diagnosis::failure_tolerance;
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::{ClusterMember, ClusterRequest, ClusterResponse};
 use serde_json::{Value, json};
@@ -7,7 +8,6 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use super::cluster::{Cluster, RetryPolicy};
-use super::diagnosis::rules::failure_tolerance;
 
 /// Timeout for the cluster status, which may never arrive without a leader and must not delay the members' own
 /// statuses.

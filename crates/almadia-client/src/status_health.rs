@@ -2,27 +2,26 @@
 //!
 //! Servers without the MemberHealth service, such as etcd and earlier releases, are skipped.
 
-use almadia_proto::almadia_v1::MemberHealthResponse;
+use almadia_proto::almadia_v1::{ClusterFacts, MemberFacts, MemberHealthResponse};
 use serde_json::{Value, json};
 
-use super::diagnosis::rules::{ClusterFacts, EndpointFacts};
 use super::output::{Report, escaped, without_controls};
 use super::text::ago;
 
 /// Appends the members' health to the report.
 pub(crate) fn add(report: &mut Report, facts: &ClusterFacts) {
     let responses: Vec<_> = facts
-        .endpoints
+        .members
         .iter()
         .filter_map(|one| one.health.as_ref())
         .collect();
     report
         .text
-        .extend(election_line(&facts.endpoints).unwrap_or_default().bytes());
+        .extend(election_line(&facts.members).unwrap_or_default().bytes());
     if let Some(line) = version_line(&responses) {
         report.text.extend(line.bytes());
     }
-    for EndpointFacts { endpoint, health, .. } in &facts.endpoints {
+    for MemberFacts { endpoint, health, .. } in &facts.members {
         let Some(health) = health else { continue };
         if let Some(summary) = summary(health) {
             report.text.extend(format!("{endpoint}: {summary}\n").bytes());
@@ -43,7 +42,7 @@ pub(crate) fn add(report: &mut Report, facts: &ClusterFacts) {
 }
 
 /// Formats the latest election. The line avoids the word "leader", by which scripts find the leader's row.
-fn election_line(endpoints: &[EndpointFacts]) -> Option<String> {
+fn election_line(endpoints: &[MemberFacts]) -> Option<String> {
     let winners = endpoints
         .iter()
         .filter_map(|one| Some((one.health.as_ref()?.leadership_age_ms?, one)));

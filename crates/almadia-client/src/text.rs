@@ -3,6 +3,10 @@
 use almadia_proto::etcdserverpb::AlarmType;
 use base64::prelude::{BASE64_STANDARD, Engine};
 
+pub(crate) use almadia_diagnosis::text::ago;
+use almadia_diagnosis::text::is_control;
+pub use almadia_diagnosis::text::without_controls;
+
 /// Formats bytes as one line, escaping tabs, newlines, backslashes and anything that is not printable UTF-8.
 pub fn escaped(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
@@ -24,20 +28,6 @@ pub fn escaped(bytes: &[u8]) -> String {
     text
 }
 
-/// Escapes control characters from file names, keys or server messages, to prevent injection of log lines or terminal
-/// escape sequences.
-pub fn without_controls(text: &str) -> String {
-    let mut line = String::with_capacity(text.len());
-    for letter in text.chars() {
-        if is_control(letter) {
-            line.extend(letter.escape_default());
-        } else {
-            line.push(letter);
-        }
-    }
-    line
-}
-
 /// Escapes everything in finished output that a terminal would interpret, except tabs and line ends. JSON stays valid.
 pub(crate) fn for_terminal(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
@@ -52,12 +42,6 @@ pub(crate) fn for_terminal(bytes: &[u8]) -> String {
         text.push_str(&escaped(chunk.invalid()));
     }
     text
-}
-
-/// Includes Unicode's line separators, and the marks that change the direction of text.
-fn is_control(letter: char) -> bool {
-    letter.is_control()
-        || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Formats a table with each column padded to its widest cell, without trailing whitespace.
@@ -90,16 +74,6 @@ pub fn column_widths(header: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
         }
     }
     widths
-}
-
-/// Formats an age, such as `12 s ago`.
-pub(crate) fn ago(age_ms: u64) -> String {
-    match age_ms / 1000 {
-        seconds @ 0..120 => format!("{seconds} s ago"),
-        seconds @ 120..7200 => format!("{} min ago", seconds / 60),
-        seconds @ 7200..172_800 => format!("{} h ago", seconds / 3600),
-        seconds => format!("{} days ago", seconds / 86_400),
-    }
 }
 
 /// Encodes bytes as padded base64 (RFC 4648, section 4).

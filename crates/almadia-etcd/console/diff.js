@@ -1,4 +1,4 @@
-// Compares two texts line by line. The member sends at most 4 KiB of a value, so a quadratic algorithm is enough.
+// Compares two texts line by line. The algorithm is quadratic, so its input is limited.
 
 // Unchanged lines shown before and after a change.
 const CONTEXT = 2;

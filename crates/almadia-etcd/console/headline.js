@@ -1,15 +1,16 @@
 // The state of the cluster in one sentence, how to feel about it, and what follows from it.
 
 import { cutPairs, heardBy } from "./links.js";
-import { leader, nameOf, problemOf, state } from "./state.js";
+import { isWiped, leader, nameOf, problemOf, state } from "./state.js";
 import { count, list } from "./words.js";
 
 // Who gives this member no answer, and who of those runs all the same.
 function silence(members) {
   const name = (member) => member.name || member.id;
   const silent = members.filter((member) => !member.report);
-  const gone = silent.filter((member) => !heardBy(member)).map(name);
+  const gone = silent.filter((member) => !heardBy(member) && !isWiped(member)).map(name);
   return [
+    ...silent.filter(isWiped).map((member) => `${name(member)} has an empty data directory. `),
     gone.length === 0 ? "" : `${list(gone)} ${gone.length === 1 ? "is" : "are"} unreachable. `,
     ...silent.filter(heardBy).map((member) => `${name(member)} is running but cannot reach ${nameOf(state.own)}; ${name(heardBy(member))} can still reach it. `),
   ].join("");
@@ -46,5 +47,7 @@ export function headline() {
   if (limited) return ["strained", title, `${limited.name} ${limited.report.corrupt ? "has inconsistent data and rejects client requests" : "is out of space and rejects writes"}.`];
   const cuts = cutPairs().map(([one, other]) => `${one.name} is isolated from ${other.name} by fault injection. `).join("");
   if (gone || cuts) return ["strained", title, `${cuts}${gone}${gone ? "A quorum is still available, so reads" : "Reads"} and writes continue. Commit index ${count(committed)}.`];
-  return ["well", title, `${members.length === 1 ? "The only member is reachable" : `All ${members.length} members are reachable`}. Commit index ${count(committed)}; revision ${count(head.report.revision)}; ${count(head.report.keys)} keys.`];
+  // Past elections say nothing about the present.
+  const hasProblem = state.findings.some(({ severity, kind }) => severity === "problem" && kind !== "frequent_elections");
+  return [hasProblem ? "strained" : "well", title, `${members.length === 1 ? "The only member is reachable" : `All ${members.length} members are reachable`}. Commit index ${count(committed)}; revision ${count(head.report.revision)}; ${count(head.report.keys)} keys.`];
 }

@@ -3,6 +3,9 @@
 import { byId, h } from "./dom.js";
 
 const HELP = {
+  findings: ["These are the findings of “almadia doctor”, as seen from the member that serves this page. The console never runs a command; add --endpoints and your credentials when you do."],
+  hour: ["Each member records its own requests every five seconds, also while no page is open. A restart clears its record."],
+  changes: ["Each row is a revision, with the first key that it changed. Select a key to see its history and the command that undoes the change. Select “all” or “deletions” to update the list."],
   members: ["A cluster is a small group of members that replicate the same log. At most one member is the leader: it appends new entries and sends them to the others. While a majority of the voters can reach each other, the cluster keeps serving and loses no data.", "If the leader fails, a follower starts an election in a new term and becomes leader with the votes of a majority, usually within a second.", "To members that cannot reach it, a partitioned member looks the same as a failed one. Its own console, and the consoles of members that can still reach it, show which links were cut by fault injection."],
   log: ["Each column is one log index. A filled cell is a committed entry: a majority has it on disk, so it cannot be lost or changed. A hollow cell is written but not yet committed. ▲ marks the last entry that the member has applied.", "Colours indicate terms. If two members have an entry with the same index and term, their logs are identical up to that index."],
   timeline: ["Each row is a member, coloured by its role. A dotted line marks the election of a leader. The bars at the bottom show committed entries; nothing is committed while there is no leader.", "● process started   ◆ membership changed   ▲ snapshot sent   ▼ snapshot installed   ✂ isolated by fault injection   ∞ reconnected"],
@@ -11,7 +14,7 @@ const HELP = {
   keys: ["Keys are read through the same API that etcdctl uses, with the permissions of the signed-in user. Enter a revision to see the store as it was at that revision."],
   slow: ["Requests that take longer than --slow-request-threshold are listed here and reported in the log. Their time is split into phases: queue (waiting on this member), disk (the local WAL sync), quorum (replication, or confirmation of the leader), apply, read, password (hashing), change (a membership change or leader transfer) and send (transfer to and from the client).", "The longest phase points to the cause: disk to a slow volume, quorum to a slow network or slow peers, and send to a slow client or a large response."],
   du: ["“Live” is the size of the current keys and values. “History” is the size of the earlier versions and deletions that compaction has not removed yet. Select a prefix to see what it contains. The same figures are available from “almadia du”."],
-  top: ["These rates are estimates for the last few seconds, and count only the requests that this member received. Select a column to sort by it. “almadia top” shows the same figures in a terminal."],
+  top: ["These rates are estimates for the last few seconds, summed over the members that respond. Select a column to sort by it. “almadia top” shows the same figures in a terminal."],
   quotas: ["A quota limits the live size and the number of keys of a prefix. At the limit, writes that grow the prefix are rejected; deletions and overwrites that do not grow it succeed. Figures turn red at 80% of the limit."],
   watchers: ["A watcher receives every change to its keys, in order. This table lists synced watchers; a watcher that is behind appears once it has caught up."],
 };

@@ -20,9 +20,13 @@ function enter(folder) {
   find(folder);
 }
 
+// Kubernetes' protobuf, encrypted, CBOR and JSON values. The beginning of one may already show a Secret.
+const OBJECT = /^(k8s[\0:]|\xd9\xd9\xf7|\s*\{(?=.*"apiVersion")(?=.*"kind"))/s;
+const preview = (value) => OBJECT.test(atob(value ?? "")) ? "(Kubernetes object)" : readable(decode(value)).slice(0, PREVIEW_SHOWN);
+
 function row(entry) {
   if (entry.folder) return h("tr", { class: "folder" }, h("td", {}, link(`folder-${entry.folder}`, named(entry.folder), () => enter(entry.folder))), h("td", { class: "faint", colspan: 4 }, "folder"));
-  entry.preview ??= readable(decode(entry.value)).slice(0, PREVIEW_SHOWN);
+  entry.preview ??= preview(entry.value);
   return h("tr", { "aria-current": String(entry.key === chosen) },
     h("td", {}, link(`key-${entry.key}`, readableName(decode(entry.key)), () => choose(entry.key))), h("td", { class: "preview mono" }, entry.preview),
     h("td", { class: "number" }, count(entry.version)), h("td", { class: "number" }, count(entry.mod_revision)), h("td", { class: "number" }, entry.lease ? "yes" : ""));
@@ -43,6 +47,7 @@ function drawList(error) {
 async function goneKey(key, entries) {
   if (key === "" || entries[0]?.key === key) return null;
   try {
+    if (atob(key).endsWith("/") && entries.length > 0) return null;
     return (await keyHistory.changesOf(key, null)).changes.length > 0 ? key : null;
   } catch { return null; }
 }
@@ -79,7 +84,7 @@ async function leaseOf(kv) {
   }
 }
 
-async function choose(key) {
+export async function choose(key) {
   chosen = key;
   drawList();
   const host = byId("key-details");

@@ -1,6 +1,6 @@
 // What is known of the links between members: who hears whom, and what was cut on purpose.
 
-import { leader, state } from "./state.js";
+import { isWiped, leader, state } from "./state.js";
 import { count, duration } from "./words.js";
 
 // A leader's word reaches its followers, and their answers the leader, many times in this time.
@@ -38,6 +38,7 @@ export function cutPairs() {
 // How the link between two members is. Followers have nothing to say to each other until they elect: theirs is quiet.
 export function linkOf(one, other) {
   if (saysCut(one, other) || saysCut(other, one)) return { state: "severed", label: "✂ isolated" };
+  if (isWiped(one) || isWiped(other)) return { state: "cut", label: "not joined" };
   const head = leader();
   if (head && (head === one || head === other)) return leadersLink(head, head === one ? other : one);
   if (hears(one, other) || hears(other, one)) return { state: "ok" };

@@ -1,7 +1,7 @@
 // The end of each member's log, one below the other: same place, same entry. Colours are terms; hollow is not committed yet.
 
 import { byId, h, s, show, table } from "./dom.js";
-import { state } from "./state.js";
+import { isWiped, state } from "./state.js";
 import { count, duration } from "./words.js";
 
 const TERMS = 6;
@@ -39,7 +39,7 @@ function positions(members) {
     const report = member.report ?? state.lastReports.get(member.id);
     const number = (value) => h("td", { class: "number" }, value);
     if (!report) return h("tr", {}, h("td", {}, member.name), h("td", { colspan: 6, class: "faint" }, "no response since monitoring started"));
-    return h("tr", { class: member.report ? null : "faint" }, h("td", {}, member.name), h("td", {}, member.report ? report.role : `unreachable for ${duration(member.silent_ms)}`),
+    return h("tr", { class: member.report ? null : "faint" }, h("td", {}, member.name), h("td", {}, member.report ? report.role : isWiped(member) ? "no data" : `unreachable for ${duration(member.silent_ms)}`),
       number(report.term), number(count(report.last)), number(count(report.committed)), number(count(report.applied)), number(count(report.revision)));
   });
   return table([["member"], ["role"], ["term", "number"], ["last entry", "number"], ["committed", "number"], ["applied", "number"], ["revision", "number"]], rows);

@@ -1,8 +1,11 @@
 // Puts the page together: which view is shown, keys that do something, who is signed in, and drawing what has changed.
 
+import * as changes from "./changes.js";
 import * as charts from "./charts.js";
+import * as findings from "./findings.js";
 import * as help from "./help.js";
 import * as keys from "./keys.js";
+import * as lastHour from "./last-hour.js";
 import * as live from "./live.js";
 import * as log from "./log.js";
 import * as members from "./members.js";
@@ -36,6 +39,7 @@ function open(name) {
   if (view === "usage") usage.open();
   else usage.close();
   if (view === "keys") keys.find();
+  if (view === "keys" && changes.isAllowed()) changes.load();
   draw();
 }
 
@@ -52,6 +56,10 @@ function draw() {
   byId("release").textContent = `Almadia ${state.release}, etcd API ${state.etcd}`;
   document.title = `${mood === "well" ? "" : "⚠ "}${title} · Almadia`;
   if (view !== "cluster") return;
+  if (byId("connection").dataset.state === "live" && !byId("sign-in").open) {
+    findings.refresh();
+    lastHour.refresh();
+  }
   members.draw();
   log.draw();
   timeline.draw();
@@ -102,6 +110,8 @@ function signing() {
     signOut();
     out.hidden = true;
     keys.forget();
+    findings.forget();
+    changes.allow(false);
     usage.close();
     dialog.showModal();
   });
@@ -126,6 +136,7 @@ function tell(how, words) {
   if (connection.textContent !== words) connection.textContent = words;
   byId("view-cluster").classList.toggle("stale", how !== "live");
   if (how === "lost") return;
+  if (changes.allow(how === "live" && !byId("sign-in").open) && view === "keys") changes.load();
   views = how === "limited" ? OPEN_TO_ALL : VIEWS;
   for (const one of VIEWS) byId(`tab-${one}`).hidden = !views.includes(one);
   open(view);
@@ -135,6 +146,7 @@ help.begin();
 tabs();
 signing();
 keys.begin();
+changes.begin((key) => { keys.choose(key); scrollTo(0, 0); });
 usage.begin();
 timeline.begin();
 charts.begin();

@@ -2,7 +2,7 @@
 
 import { byId, facts, h, s, show } from "./dom.js";
 import { heardBy, isCutFromHere, linkOf } from "./links.js";
-import { leader, nameOf, problemOf, state } from "./state.js";
+import { isWiped, leader, nameOf, problemOf, state } from "./state.js";
 import { bytes, count, duration, list } from "./words.js";
 
 const WIDTH = 460;
@@ -20,6 +20,7 @@ function roleOf(member) {
 const ROLE_WORDS = { leader: "leader", follower: "follower", candidate: "candidate", learner: "learner", gone: "unreachable", unheard: "partitioned" };
 
 function wordsOf(member, role) {
+  if (isWiped(member)) return "no data";
   if (problemOf(member)) return "unhealthy";
   return role === "follower" && member.report.hears_leader === false ? "no leader" : ROLE_WORDS[role];
 }
@@ -70,6 +71,7 @@ function node(member, { x, y }) {
 
 // Why a member may be silent, as far as it can be known from here.
 function whySilent(member) {
+  if (isWiped(member)) return "The member is running with an empty data directory. The findings have the remedy.";
   const witness = heardBy(member);
   if (witness) return `The member is running: ${witness.name} can reach it. Only its link to ${nameOf(state.own)}, which serves this page, is down.`;
   if (isCutFromHere(member)) return `${nameOf(state.own)}, which serves this page, is isolated from this member by fault injection.`;

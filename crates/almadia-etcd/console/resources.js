@@ -1,7 +1,7 @@
 // A table of what each member's process uses and has left.
 
 import { byId, h, show, table } from "./dom.js";
-import { nameOf, state } from "./state.js";
+import { findingOf, nameOf, state } from "./state.js";
 import { bytes, duration, plural } from "./words.js";
 
 const CPU_SAMPLES = 10; // five seconds
@@ -20,12 +20,13 @@ function cpuShare(id) {
   return share >= 0 ? share : null;
 }
 
-function row({ id, report }) {
+function row({ id, name, report }) {
   const figures = report?.figures ?? {};
+  const problem = figures.health?.problem ?? findingOf({ name })?.kind;
   const now = state.look.now_ms / 1000;
   const days = figures.certificate_ends_at ? Math.floor((figures.certificate_ends_at - now) / DAY) : null;
   return h("tr", {}, h("td", {}, nameOf(id)),
-    cell(figures.health, ({ problem }) => problem?.replaceAll("_", " ") ?? "ok", figures.health?.problem),
+    cell(problem ?? figures.health, () => problem?.replaceAll("_", " ") ?? "ok", problem),
     cell(figures.memory_bytes, bytes), cell(figures.disk_free_bytes, bytes),
     cell(report ? cpuShare(id) : null, (share) => `${Math.round(share * 100)} %`),
     cell(figures.started_at, (at) => duration(Math.max(0, now - at) * 1000)), cell(figures.release, String),

@@ -24,3 +24,10 @@ export function undoCommand(key, revision, removesKey) {
   const flags = `--to-revision ${revision}${removesKey ? " --delete-created" : ""}`;
   return key[0] === "-".charCodeAt(0) ? `almadia undo ${flags} -- ${quote(key)}` : `almadia undo ${quote(key)} ${flags}`;
 }
+
+// The command that returns a Kubernetes object to its state at a revision; null if its name cannot be an argument.
+export function kubeUndoCommand({ object, namespace, prefix }, revision) {
+  if ([object, namespace, prefix].some((text) => /^-|\0/.test(text ?? ""))) return null;
+  const word = (text) => quote(new TextEncoder().encode(text));
+  return `almadia kube undo ${word(object)}${namespace ? ` -n ${word(namespace)}` : ""}${prefix ? ` --kubernetes-prefix ${word(prefix)}` : ""} --to-revision ${revision}`;
+}

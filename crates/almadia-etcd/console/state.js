@@ -15,6 +15,7 @@ export const state = {
   roles: new Map(),   // member id → [{at, role, term}], oldest first
   lastReports: new Map(), // member id → the newest report it gave
   names: new Map(),
+  findings: [],       // worst first
 };
 
 const listeners = new Set();
@@ -101,3 +102,13 @@ export function leader() {
 
 // The description of a member's health problem; null when it has none, does not respond, or runs a release without health reports.
 export const problemOf = (member) => member.report?.figures?.health?.description ?? null;
+
+export function setFindings(findings) {
+  state.findings = findings;
+  tell();
+}
+
+// The worst problem that the findings report for a member.
+export const findingOf = (member) => state.findings.find((finding) => finding.severity === "problem" && finding.member === member.name) ?? null;
+
+export const isWiped = (member) => !member.report && findingOf(member)?.kind === "empty_data_directory";

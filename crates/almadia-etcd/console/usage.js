@@ -2,7 +2,7 @@
 
 import { decodeFromAddress, encodeForAddress, get, readableName, toBytes } from "./api.js";
 import { byId, h, show, table } from "./dom.js";
-import { bytes, count, plural } from "./words.js";
+import { bytes, count, list, plural } from "./words.js";
 
 const EVERY_MS = 2000;
 const TOP_ROWS = 10;
@@ -47,17 +47,34 @@ function drawSizes({ total, prefixes, other_prefixes: others }) {
 // Unlike the other two it is not polled, because it costs the member more.
 const loadSizes = (prefix = encodeForAddress(toBytes(byId("du-prefix").value))) => load("du", `console/usage/du?prefix=${prefix}`, drawSizes);
 
+// Adds up the members' rates per second by name.
+function summed(members, rowsOf) {
+  const sums = new Map();
+  for (const { name, activity } of members) {
+    for (const row of activity ? rowsOf(activity) : []) {
+      const sum = sums.get(row.name) ?? { name: row.name, members: [] };
+      for (const [measure] of MEASURES) sum[measure] = (sum[measure] ?? 0) + row[measure] * 1000 / Math.max(activity.interval_ms, 1);
+      sum.members.push(name);
+      sums.set(row.name, sum);
+    }
+  }
+  return [...sums.values()];
+}
+
 function drawTop(response = top) {
   top = response;
   const choice = (name, label, isChosen, choose) => h("button", { type: "button", "aria-pressed": String(isChosen), "data-key": name, onclick: () => { choose(); drawTop(); } }, label);
-  const perSecond = (amount) => Math.ceil(amount * 1000 / Math.max(top.interval_ms, 1));
-  const cells = (activity) => MEASURES.map(([measure, , format]) => number(format(perSecond(activity[measure]))));
-  const rows = top[group].toSorted((one, other) => other[order] - one[order]).slice(0, TOP_ROWS);
+  // A member of an earlier release reports only itself.
+  const members = top.members ?? [{ name: "this member", activity: top }];
+  const missing = members.filter(({ name, activity }) => name && !activity).map(({ name }) => name);
+  const cells = (activity) => MEASURES.map(([measure, , format]) => number(format(Math.ceil(activity[measure]))));
+  const rows = summed(members, (activity) => activity[group]).toSorted((one, other) => other[order] - one[order]).slice(0, TOP_ROWS);
   const heads = MEASURES.map(([measure, label]) => [choice(measure, label, measure === order, () => { order = measure; }), "number"]);
   show(byId("top"), h("div", { class: "choices" }, Object.keys(GROUPS).map((name) => choice(name, name, name === group, () => { group = name; }))),
     rows.length === 0 ? h("p", { class: "faint" }, "No requests in the last few seconds.")
-      : table([[GROUPS[group]], ...heads], [...rows.map((activity) => h("tr", {}, h("td", { class: "mono" }, nameOf(activity.name)), cells(activity))),
-        h("tr", { class: "total" }, h("td", {}, "total"), cells(top.total))]));
+      : table([[GROUPS[group]], ...heads, ["members"]], [...rows.map((activity) => h("tr", {}, h("td", { class: "mono" }, nameOf(activity.name)), cells(activity), h("td", {}, activity.members.join(", ")))),
+        h("tr", { class: "total" }, h("td", {}, "total"), cells(summed(members, ({ total }) => [total])[0]), h("td"))]),
+    missing.length > 0 ? h("p", { class: "faint" }, `No data from ${list(missing)}.`) : null);
 }
 
 function drawQuotas({ quotas, total }) {

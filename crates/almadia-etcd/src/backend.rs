@@ -1,5 +1,7 @@
 //! Defines the backend traits that the services use, implemented by members and test doubles.
 
+mod overview;
+
 use almadia_command::{AlarmKind, ClusterId, Command, Entry, LeaseId, LogIndex, MemberId};
 use almadia_member::access::LeaderAuth;
 use almadia_member::log_dump::LogPage;
@@ -22,6 +24,7 @@ pub use almadia_member::{
     AppliedCommand, ClusterMember, Health, HealthProblem, LeaderRequestError, Member, MemberInfo,
     MemberStats, ProposeError, ReadError, Stages, Status, TimeLeft,
 };
+pub use overview::{ClusterMonitor, OverviewBackend};
 
 #[doc(hidden)]
 pub use self::{
@@ -711,37 +714,6 @@ impl MaintenanceBackend for Member {
 
 /// A future that resolves to the states of all members.
 pub type OverviewFuture<'a> = Pin<Box<dyn Future<Output = Vec<MemberObservation>> + Send + 'a>>;
-
-/// Provides the state of all members to the console.
-pub trait OverviewBackend {
-    /// Returns a monitor for the members' states, which is idle until it is polled.
-    fn cluster_monitor(&self) -> Box<dyn ClusterMonitor>;
-
-    /// Adds the API layer's statistics to this member's reports.
-    fn add_to_reports(&self, _figures: almadia_member::overview::ProcessStatsSource) {}
-}
-
-/// Polls the state of all members.
-pub trait ClusterMonitor: Send {
-    /// Polls each member once. A member that does not respond in time is listed without a state.
-    fn look(&mut self) -> OverviewFuture<'_>;
-}
-
-impl ClusterMonitor for almadia_member::overview::ClusterMonitor {
-    fn look(&mut self) -> OverviewFuture<'_> {
-        Box::pin(Self::look(self))
-    }
-}
-
-impl OverviewBackend for Member {
-    fn cluster_monitor(&self) -> Box<dyn ClusterMonitor> {
-        Box::new(Self::cluster_monitor(self))
-    }
-
-    fn add_to_reports(&self, figures: almadia_member::overview::ProcessStatsSource) {
-        Self::add_to_reports(self, figures);
-    }
-}
 
 /// The peers that a member is isolated from, for fault injection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -11,8 +11,8 @@ use crate::http::startup::{self, StartupStatus};
 use crate::metrics::{MethodMetrics, Metrics};
 use crate::proto::METHODS;
 use crate::services::{
-    admin, auth, cluster, election, health, history, kv, lease, lock, maintenance, member_health, quotas,
-    reflection, usage, watch,
+    admin, auth, cluster, diagnosis, election, health, history, kv, lease, lock, maintenance, member_health,
+    quotas, reflection, usage, watch,
 };
 use crate::slow::{CompletedRequest, request_trace};
 use crate::spans::{RequestObserver, SpanRecorder, Tracer};
@@ -114,12 +114,18 @@ impl<B: Backend> ApiService<B> {
             tracer,
         ));
         crate::http::console::process_stats::offer(&shared);
+        shared.serve_peer_queries();
         let _ = self.state.shared.set(shared);
     }
 
     /// Returns once the member has started.
     pub(crate) async fn started(&self) {
         self.state.shared.wait().await;
+    }
+
+    /// Samples the load for the consoles of all members, until it is dropped.
+    pub(crate) async fn record_load(self) {
+        web::console::last_hour::record(self.state.shared.wait().await).await;
     }
 
     /// Returns the protocol settings for connections.
@@ -365,6 +371,7 @@ fn route<'a, B: Backend>(
         "v3lockpb.Lock" => Box::pin(lock::serve(shared, method, call)),
         "v3electionpb.Election" => Box::pin(election::serve(shared, method, call)),
         "almadia.v1.Admin" => Box::pin(admin::serve(shared, method, call)),
+        "almadia.v1.Diagnosis" => Box::pin(diagnosis::serve(shared, method, call)),
         "almadia.v1.History" => Box::pin(history::serve(shared, method, call)),
         "almadia.v1.Quotas" => Box::pin(quotas::serve(shared, method, call)),
         "almadia.v1.Retention" => Box::pin(history::retention::serve(shared, method, call)),

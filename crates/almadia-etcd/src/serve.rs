@@ -154,7 +154,7 @@ pub fn serve_starting_member_traced(
 async fn accept<B, I, IO, E>(
     edge: ApiService<B>,
     config: &Config,
-    tasks: JoinSet<()>,
+    mut tasks: JoinSet<()>,
     incoming: I,
     shutdown: impl Future<Output = ()>,
 ) where
@@ -163,6 +163,7 @@ async fn accept<B, I, IO, E>(
     IO: AsyncRead + AsyncWrite + Origin + Unpin + Send + 'static,
     E: std::fmt::Display,
 {
+    tasks.spawn(edge.clone().record_load());
     let protocol = edge.protocol(config);
     let (stop, stopped) = watch::channel(false);
     let (alive, mut all_gone) = mpsc::channel::<()>(1);

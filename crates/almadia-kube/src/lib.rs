@@ -1,7 +1,7 @@
 //! Reads and edits Kubernetes objects as the API server stores them.
 //!
 //! A stored value is protobuf, JSON or CBOR, or it is encrypted. No input can cause a panic or unbounded recursion. The
-//! crate does no I/O, and never runs inside a member.
+//! crate does no I/O. Inside a member, only the console uses it.
 
 mod document;
 mod encoding;

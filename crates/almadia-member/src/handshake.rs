@@ -13,10 +13,11 @@ use almadia_consensus::Lane;
 pub use almadia_identity::NAME_BYTES_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The newest supported peer protocol version. All versions use the same messages. Version 2 adds support for log
+/// The newest supported peer protocol version. All versions use the same handshake. Version 2 adds support for log
 /// entries and snapshots of [`ClusterVersion::HISTORY`], version 3 for [`ClusterVersion::QUOTA_ALLOWANCE`],
 /// version 4 for [`ClusterVersion::FALLING_BASELINE`], and version 5 for [`ClusterVersion::RETENTION`].
-pub const PROTOCOL_VERSION: u16 = 5;
+/// Version 6 responds to diagnostic queries, which no cluster version requires.
+pub const PROTOCOL_VERSION: u16 = 6;
 
 /// The oldest supported peer protocol version.
 pub const PROTOCOL_VERSION_MIN: u16 = 1;

@@ -28,7 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 pub struct LeaderRequest {
     #[prost(
         oneof = "LeaderRequestKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 40, 41, 42, 50"
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 34, 40, 41, 42, 50"
     )]
     pub kind: Option<LeaderRequestKind>,
 }
@@ -69,6 +69,9 @@ pub enum LeaderRequestKind {
     /// Read a part of the retained history. Any member can respond.
     #[prost(message, tag = "33")]
     ReadHistory(HistoryChunkRequest),
+    /// Pass a diagnostic query to the recipient's API layer. Older releases send an empty response.
+    #[prost(bytes = "bytes", tag = "34")]
+    Inspect(Bytes),
     /// Get the version of the leader's users and roles. Older releases send an empty response.
     #[prost(bool, tag = "40")]
     AuthVersion(bool),
@@ -138,7 +141,7 @@ pub struct LeaseTtl {
 pub struct LeaderResponse {
     #[prost(
         oneof = "LeaderResponseKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 40, 41, 42, 50"
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 34, 40, 41, 42, 50"
     )]
     pub kind: Option<LeaderResponseKind>,
 }
@@ -179,6 +182,9 @@ pub enum LeaderResponseKind {
     /// See [`LeaderRequestKind::ReadHistory`].
     #[prost(message, tag = "33")]
     History(HistoryChunk),
+    /// See [`LeaderRequestKind::Inspect`].
+    #[prost(bytes = "bytes", tag = "34")]
+    Inspection(Bytes),
     /// See [`LeaderRequestKind::AuthVersion`].
     #[prost(message, tag = "40")]
     AuthVersion(AuthVersion),
@@ -292,6 +298,7 @@ impl LeaderService {
             LeaderRequestKind::StatusQuery(_)
             | LeaderRequestKind::ReadRecords(_)
             | LeaderRequestKind::ReadHistory(_)
+            | LeaderRequestKind::Inspect(_)
             | LeaderRequestKind::CommandsVersion(_) => return None,
             LeaderRequestKind::Membership(request) => {
                 LeaderResponseKind::Membership(self.change_service.answer(&request).await?)

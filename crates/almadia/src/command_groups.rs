@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Coordination commands", &["lease", "lock", "elect"]),
     (
         "Status commands",
-        &["status", "health", "endpoint", "hashkv", "log"],
+        &["doctor", "status", "health", "endpoint", "hashkv", "log"],
     ),
     ("Usage and quota commands", &["du", "top", "quota"]),
     ("Membership commands", &["members", "member", "move-leader"]),

@@ -24,6 +24,8 @@ const SHARED: &[Row] = &[
     ("pem", ""),
     ("net", "disk pem"),
     ("proto", ""),
+    ("diagnosis", "metrics proto"),
+    ("kube", ""),
     ("snapshot", "command disk metrics store identity proto"),
 ];
 
@@ -33,7 +35,7 @@ const SERVER: &[Row] = &[
     ("consensus", "command disk metrics pacing wal store"),
     ("member", "command disk metrics pacing wal store identity consensus"),
     ("server", "command disk metrics pacing wal store identity data-dir pem net consensus member"),
-    ("etcd", "command metrics pacing store pem proto snapshot member"),
+    ("etcd", "command metrics pacing store pem proto diagnosis kube snapshot member"),
     ("test-cluster", "command disk wal store identity consensus member"),
     ("test-server", "command disk store consensus member etcd"),
     ("sim", "command model disk wal store identity consensus member etcd"),
@@ -42,8 +44,7 @@ const SERVER: &[Row] = &[
 /// The client commands. They never import [`SERVER`], so a change of the server does not rebuild them.
 #[rustfmt::skip]
 const TOOLS: &[Row] = &[
-    ("client", "command disk metrics pacing store identity data-dir net proto snapshot"),
-    ("kube", ""),
+    ("client", "command disk metrics pacing store identity data-dir net proto diagnosis snapshot"),
     ("archive", "command disk store proto snapshot client"),
     ("undo", "store proto snapshot client kube archive"),
     ("backup", "command disk metrics pacing wal store identity data-dir proto snapshot client archive undo"),

@@ -23,7 +23,6 @@ use almadia_metrics::MetricsWriter;
 use almadia_store::watch::Retention;
 use almadia_store::{Alarm, WatchHub};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The permission-checked backend used by handlers. Undocumented methods delegate to [`Backend`].
 pub(crate) struct GuardedBackend<B> {
@@ -150,10 +149,6 @@ impl<B: Backend> GuardedBackend<B> {
 impl<B: Backend> GuardedBackend<B> {
     pub(crate) fn status(&self, _: &Permit) -> Status {
         self.unchecked.status()
-    }
-
-    pub(crate) fn leadership_age(&self, _: &Permit) -> Option<Duration> {
-        self.unchecked.leadership_age()
     }
 
     pub(crate) async fn survey(&self, _: &Permit) -> Result<ClusterStatus, LeaderRequestError> {

@@ -9,6 +9,8 @@ mod call;
 mod caller;
 mod guarded_backend;
 mod guarded_watches;
+mod health_response;
+mod inspection;
 mod lock_waiters;
 mod login;
 mod propose;
@@ -20,6 +22,7 @@ pub(crate) use call::{Call, MethodResponse};
 pub(crate) use caller::Caller;
 pub(crate) use guarded_backend::GuardedBackend;
 pub(crate) use guarded_watches::{CheckedDelivery, GuardedWatches, need_to_watch};
+pub(crate) use inspection::{MemberQuery, event_kind};
 pub(crate) use lock_waiters::{CLEANUP_WAIT_MAX, LockWaiters};
 pub(crate) use propose::{WriteError, WriteResult};
 pub(crate) use reads::{ReadEstimate, ReadRequest};
@@ -29,6 +32,7 @@ use crate::backend::{Backend, FaultSwitch};
 use crate::config::Config;
 use crate::error::ApiError;
 use crate::http::console::broadcaster::Broadcaster;
+use crate::http::console::last_hour::LastHour;
 use crate::limits::{HistorySlots, LeaseLimit, PendingGrant, SlotPool};
 use crate::metrics::{Limit, Metrics};
 use crate::proto::etcdserverpb as pb;
@@ -82,6 +86,13 @@ pub(crate) struct ServiceContext<B> {
     pub(crate) renewals: Arc<Semaphore>,
     /// Broadcasts updates to the open consoles.
     pub(crate) console: Broadcaster,
+    pub(crate) last_hour: LastHour,
+    /// Limits the consoles to one search of the history at a time; further ones wait.
+    pub(crate) console_reads: Arc<Semaphore>,
+    /// When the last inspection ended, and its encoded facts. Locked while one runs.
+    last_inspection: tokio::sync::Mutex<Option<(tokio::time::Instant, bytes::Bytes)>>,
+    /// The stream of each continuous backup holds a clone.
+    pub(crate) continuous_backups: Arc<()>,
     slow: Arc<SlowLog>,
     /// `None` while distributed tracing is disabled.
     tracer: Option<Arc<dyn Tracer>>,
@@ -145,6 +156,10 @@ impl<B: Backend> ServiceContext<B> {
             exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
             renewals: Arc::new(Semaphore::new(SHARED_RENEWALS_MAX)),
             console: Broadcaster::default(),
+            last_hour: LastHour::default(),
+            console_reads: Arc::new(Semaphore::new(1)),
+            last_inspection: tokio::sync::Mutex::default(),
+            continuous_backups: Arc::default(),
             slow,
             tracer,
             recent: RecentRequests::new(),

@@ -11,6 +11,10 @@ use tonic::codegen::http::{HeaderValue, Response, header};
 
 /// Returns the response to a scrape.
 pub(super) fn respond<B: Backend>(shared: &ServiceContext<B>) -> Response<Body> {
+    response(collect(shared))
+}
+
+pub(crate) fn collect<B: Backend>(shared: &ServiceContext<B>) -> MetricsWriter {
     let mut writer = MetricsWriter::default();
     shared.metrics.write_edge(&mut writer);
     write_connections(shared, &mut writer);
@@ -25,7 +29,7 @@ pub(super) fn respond<B: Backend>(shared: &ServiceContext<B>) -> Response<Body> 
     for source in &shared.config.sources.0 {
         source.write(&mut writer);
     }
-    response(writer)
+    writer
 }
 
 /// Responds to a scrape during startup with the member's phase and the API layer's metrics.

@@ -8,7 +8,7 @@ mod errors;
 mod gateway;
 mod health;
 mod json_encoder;
-mod metrics;
+pub(crate) mod metrics;
 mod read;
 mod requests;
 mod responses;

@@ -3,6 +3,7 @@
 pub(crate) mod admin;
 pub(crate) mod auth;
 pub(crate) mod cluster;
+pub(crate) mod diagnosis;
 pub(crate) mod election;
 pub(crate) mod faults;
 pub(crate) mod health;

@@ -80,11 +80,9 @@ pub(crate) async fn top<B: Backend>(
     request: pb::TopRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::TopResponse>>, Status> {
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
-    let (interval_ms, samples) = shared.recent_requests(&root).window();
-    let response = spawn_blocking(move || crate::usage::report(&samples, rows(request.limit)));
-    let mut response = response.await.map_err(|_| ApiError::Stopped)?;
+    let response = shared.recent_requests(&root).top(rows(request.limit)).await;
+    let mut response = response.ok_or(ApiError::Stopped)?;
     response.member_id = shared.backend.identity().member.get();
-    response.interval_ms = interval_ms;
     Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 

@@ -79,6 +79,16 @@ impl RecentRequests {
         self.samplers[measures.kind as usize].offer(second, weight, describe);
     }
 
+    /// Returns the `limit` busiest prefixes, keys and clients by each measure; `None` during shutdown.
+    pub(crate) async fn top(&self, limit: usize) -> Option<crate::proto::almadia_v1::TopResponse> {
+        let (interval_ms, samples) = self.window();
+        let mut response = tokio::task::spawn_blocking(move || report(&samples, limit))
+            .await
+            .ok()?;
+        response.interval_ms = interval_ms;
+        Some(response)
+    }
+
     /// Returns the window length in milliseconds, and each sample with the number of requests that it represents.
     pub(crate) fn window(&self) -> (u64, Vec<(Sample, f64)>) {
         let elapsed = self.started.elapsed();

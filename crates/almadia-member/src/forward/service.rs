@@ -350,6 +350,7 @@ async fn handle_request(
 ) -> Option<LeaderResponse> {
     match LeaderRequest::decode(request).ok()?.kind? {
         LeaderRequestKind::StatusQuery(options) => overview::answer(member, options),
+        LeaderRequestKind::Inspect(query) => overview::handle_query(member, query).await,
         LeaderRequestKind::ReadRecords(wanted) => send_records(member, &wanted),
         LeaderRequestKind::ReadHistory(request) => crate::retained_history::send_chunk(member, request).await,
         LeaderRequestKind::CommandsVersion(_) => Some(LeaderResponse {

@@ -5,10 +5,13 @@
 //! Polling runs only while a user is watching. See docs/decisions/0011-a-console-that-asks-peers.md.
 
 mod cluster_monitor;
+mod inspection;
 mod report;
 
 pub(crate) use cluster_monitor::address_of;
 pub use cluster_monitor::{ClusterMonitor, MemberObservation};
+pub(crate) use inspection::handle_query;
+pub use inspection::{HostInspector, InspectionFuture, MemberInspector, QueryHandler};
 pub use report::{EventKind, FollowerProgress, Report, ReportOptions, ReportedEvent};
 
 #[doc(hidden)]
@@ -39,6 +42,8 @@ pub(crate) struct OverviewState {
     /// The random incarnation number of this process.
     drawn: u32,
     figures: OnceLock<ProcessStatsSource>,
+    query_handler: OnceLock<QueryHandler>,
+    host_inspector: OnceLock<HostInspector>,
 }
 
 impl OverviewState {
@@ -50,6 +55,8 @@ impl OverviewState {
             network,
             drawn,
             figures: OnceLock::new(),
+            query_handler: OnceLock::new(),
+            host_inspector: OnceLock::new(),
         }
     }
 

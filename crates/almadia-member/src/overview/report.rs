@@ -200,9 +200,6 @@ impl Member {
         } else {
             0
         };
-        let now = Instant::now();
-        let name = |peers: &[MemberId]| self.names_of(peers);
-        let events = inner.overview.event_log.after(after, EVENTS_MAX);
         let cut_from = self.cut_from();
         Report {
             life: inner.overview.drawn,
@@ -228,7 +225,7 @@ impl Member {
             } else {
                 Vec::new()
             },
-            events: events.into_iter().map(|event| told(event, now, name)).collect(),
+            events: self.reported_events(after, EVENTS_MAX),
             isolated: cut_from.as_ref().is_some_and(Vec::is_empty),
             cut_from: cut_from.unwrap_or_default(),
             hears_leader: Some(inner.consensus.has_leader()),
@@ -240,6 +237,13 @@ impl Member {
                 .map(|figures| figures())
                 .unwrap_or_default(),
         }
+    }
+
+    pub(super) fn reported_events(&self, after: u64, limit: usize) -> Vec<ReportedEvent> {
+        let now = Instant::now();
+        let name = |peers: &[MemberId]| self.names_of(peers);
+        let events = self.inner.overview.event_log.after(after, limit);
+        events.into_iter().map(|event| told(event, now, name)).collect()
     }
 
     /// Returns the peers from which this member is deliberately isolated (empty means all), or `None` if it is not.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use almadia_archive::point::format_time;
 use almadia_client::error::{CommandError, EXIT_FAILED, EXIT_OK};
 use almadia_client::global::Output;
+pub(crate) use almadia_client::output::shell_word;
 use almadia_client::output::{insert_bytes, print_on};
 use serde_json::{Map, json};
 
@@ -164,18 +165,6 @@ impl Reporter {
         print_on(self.output, &lines.join("\n"), &summary)?;
         let has_failed = self.is_applied && is_incomplete;
         Ok(if has_failed { EXIT_FAILED } else { EXIT_OK })
-    }
-}
-
-/// Quotes bytes as one word of a shell command. Unprintable bytes need the `$'…'` of bash, zsh and POSIX.1-2024.
-pub(crate) fn shell_word(bytes: &[u8]) -> String {
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/_.:,@%+-".contains(byte);
-    match str::from_utf8(bytes) {
-        Ok(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),
-        Ok(text) if almadia_client::output::without_controls(text) == text => {
-            format!("'{}'", text.replace('\'', r"'\''"))
-        }
-        _ => format!("$'{}'", bytes.escape_ascii()),
     }
 }
 

@@ -101,6 +101,8 @@ pub(super) struct StartupSettings {
     pub(super) initial_quotas: Option<Vec<Quota>>,
     /// `None` if distributed tracing is disabled.
     pub(super) tracing: Option<TracingConfig>,
+    /// The explicit settings, for support bundles.
+    pub(super) redacted: Vec<String>,
 }
 
 impl Settings {
@@ -157,6 +159,7 @@ impl Settings {
             checked,
             discovery,
             etcd_wal_dir: wal_dir,
+            redacted: super::redaction::settings(values),
             initial_quotas: values.parsed("initial-quota-preset", quota_preset::named)?,
             tracing,
         };

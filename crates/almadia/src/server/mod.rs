@@ -16,11 +16,13 @@ mod flags;
 #[cfg(test)]
 mod fuzz;
 mod host;
+mod host_inspection;
 mod leader_priority;
 mod log;
 mod metrics;
 mod ordinals;
 mod read_replica;
+mod redaction;
 #[cfg(test)]
 mod reference;
 mod root_password;

@@ -15,6 +15,7 @@ use almadia_etcd::quota_preset;
 use almadia_etcd::spans::Tracer;
 use almadia_etcd::{CertificateName, Connection, Limits, ReadError, ServedProtocols};
 use almadia_member::Member;
+use almadia_member::overview::HostInspector;
 use almadia_server::clients::{ClientListener, ListenerKind};
 use almadia_server::config::CheckedConfig;
 use almadia_server::{MemberHandles, StartupHandles};
@@ -55,6 +56,7 @@ pub fn run(flags: &Flags) -> ExitCode {
         tracing::warn!("{warning}");
     }
     let (initial_quotas, tracing_config) = (startup.initial_quotas.take(), startup.tracing.take());
+    let host = super::host_inspection::inspector(settings.server.data_dir.clone(), startup.redacted.clone());
     let checked = match prepare(&settings, startup) {
         Ok(checked) => checked,
         Err(error) => return complain(&*error, ExitCode::FAILURE),
@@ -65,7 +67,7 @@ pub fn run(flags: &Flags) -> ExitCode {
     edge.sources.0.push(distributed_tracing.metrics.clone());
     let (faults, tracer) = (settings.fault_injection, distributed_tracing.tracer.clone());
     let serve = Box::new(move |starting| {
-        Box::pin(serve(starting, edge, faults, root, initial_quotas, tracer))
+        Box::pin(serve(starting, edge, faults, root, initial_quotas, tracer, host))
             as Pin<Box<dyn Future<Output = ()>>>
     });
     let ended = almadia_server::run_checked(&checked, serve);
@@ -103,6 +105,7 @@ async fn serve(
     root: Option<RootPasswordSetting>,
     initial_quotas: Option<Vec<Quota>>,
     tracer: Option<Arc<dyn Tracer>>,
+    host: HostInspector,
 ) {
     let StartupHandles {
         clients,
@@ -119,6 +122,7 @@ async fn serve(
             // The start has failed, and the process ends.
             return std::future::pending().await;
         };
+        member.inspector().set_host_inspector(host);
         if let Some(root) = root {
             progress.waits_for(root.waits_for());
             root.enforce(&member).await;
@@ -132,25 +136,19 @@ async fn serve(
             tokio::spawn(tell_of_cuts(member.clone(), who.cuts()));
             config.faults = Some(Arc::new(ProcessFaultInjector::new(who)));
         }
-        if let Some(quotas) = initial_quotas {
-            let (applied, stopping) = (
-                quota_preset::apply_initial(member.clone(), quotas),
-                stopping.clone(),
-            );
+        let spawn_until_stop = |task: Pin<Box<dyn Future<Output = ()> + Send>>| {
+            let stopping = stopping.clone();
             tokio::spawn(async move {
                 tokio::select! {
-                    () = applied => {}
+                    () = task => {}
                     () = stopping.requested() => {}
                 }
             });
+        };
+        if let Some(quotas) = initial_quotas {
+            spawn_until_stop(Box::pin(quota_preset::apply_initial(member.clone(), quotas)));
         }
-        let ready = say_when_ready(member.clone(), addresses, others);
-        tokio::spawn(async move {
-            tokio::select! {
-                () = ready => {}
-                () = stopping.requested() => {}
-            }
-        });
+        spawn_until_stop(Box::pin(say_when_ready(member.clone(), addresses, others)));
         (member, config)
     };
     almadia_etcd::serve_starting_member_traced(

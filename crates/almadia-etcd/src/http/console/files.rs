@@ -25,7 +25,7 @@ macro_rules! files {
     };
 }
 
-static LAID_IN: [(&str, &str, &[u8]); 28] = files! {
+static LAID_IN: [(&str, &str, &[u8]); 31] = files! {
     "index.html": HTML,
     "icon.svg": SVG,
     "style/base.css": CSS,
@@ -39,6 +39,9 @@ static LAID_IN: [(&str, &str, &[u8]); 28] = files! {
     "words.js": SCRIPT,
     "help.js": SCRIPT,
     "headline.js": SCRIPT,
+    "findings.js": SCRIPT,
+    "last-hour.js": SCRIPT,
+    "changes.js": SCRIPT,
     "members.js": SCRIPT,
     "links.js": SCRIPT,
     "log.js": SCRIPT,

@@ -3,15 +3,15 @@
 //! IDs are hexadecimal strings, because JavaScript numbers cannot represent them. Indexes and counts are numbers.
 
 use super::latency::{self, Latencies};
-use crate::backend::{Backend, EventKind, MemberObservation, Report, ReportedEvent};
-use crate::context::ServiceContext;
+use crate::backend::{Backend, MemberObservation, Report, ReportedEvent};
+use crate::context::{ServiceContext, event_kind};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-const READS: [&str; 2] = ["/etcdserverpb.KV/Range", "/etcdserverpb.KV/RangeStream"];
-const WRITES: [&str; 3] = [
+pub(super) const READS: [&str; 2] = ["/etcdserverpb.KV/Range", "/etcdserverpb.KV/RangeStream"];
+pub(super) const WRITES: [&str; 3] = [
     "/etcdserverpb.KV/Put",
     "/etcdserverpb.KV/DeleteRange",
     "/etcdserverpb.KV/Txn",
@@ -143,7 +143,7 @@ fn one_event(sighting: &MemberObservation, life: u32, event: &ReportedEvent, now
         "life": life,
         "number": event.number,
         "at_ms": now_ms.saturating_sub(event.age_ms),
-        "kind": kind(event.kind),
+        "kind": event_kind(event.kind),
         "term": event.term,
         "committed": event.committed,
         "subject": (event.subject != 0).then(|| hex(event.subject)),
@@ -151,30 +151,8 @@ fn one_event(sighting: &MemberObservation, life: u32, event: &ReportedEvent, now
     })
 }
 
-fn kind(number: i32) -> &'static str {
-    match EventKind::try_from(number).unwrap_or(EventKind::Unknown) {
-        EventKind::Unknown => "unknown",
-        EventKind::Started => "started",
-        EventKind::Learner => "learner",
-        EventKind::Follower => "follower",
-        EventKind::Candidate => "candidate",
-        EventKind::Leader => "leader",
-        EventKind::Term => "term",
-        EventKind::Follows => "follows",
-        EventKind::Leaderless => "leaderless",
-        EventKind::Membership => "membership",
-        EventKind::SnapshotSent => "snapshot-sent",
-        EventKind::SnapshotInstalled => "snapshot-installed",
-        EventKind::Differs => "differs",
-        EventKind::SetRight => "set-right",
-        EventKind::Isolated => "isolated",
-        EventKind::Healed => "healed",
-    }
-}
-
 /// Returns this member's request counts and resource usage.
 pub(super) fn served<B: Backend>(shared: &ServiceContext<B>, latencies: &Latencies) -> Value {
-    let handled = |paths: &[&str]| -> u64 { paths.iter().map(|path| shared.metrics.handled(path).0).sum() };
     let failed: u64 = READS
         .iter()
         .chain(&WRITES)
@@ -182,14 +160,19 @@ pub(super) fn served<B: Backend>(shared: &ServiceContext<B>, latencies: &Latenci
         .map(|path| shared.metrics.handled(path).1)
         .sum();
     json!({
-        "reads": handled(&READS),
-        "writes": handled(&WRITES),
-        "leases": handled(&LEASES),
+        "reads": handled(shared, &READS),
+        "writes": handled(shared, &WRITES),
+        "leases": handled(shared, &LEASES),
         "failed": failed,
         "latency": latency::json(latencies),
         "connections": shared.metrics.bounds.connections.get(),
         "watches": shared.metrics.bounds.watches.get(),
     })
+}
+
+/// Counts the successful calls of these methods.
+pub(super) fn handled<B: Backend>(shared: &ServiceContext<B>, paths: &[&str]) -> u64 {
+    paths.iter().map(|path| shared.metrics.handled(path).0).sum()
 }
 
 fn hex(id: u64) -> String {

@@ -1,16 +1,16 @@
 //! Serves `/console/history`: the versions and deletions of one key, newest first, in pages.
 //!
-//! The caller needs read permission on the key. Unlike a range request, this also shows the uncompacted history of a
-//! deleted key.
+//! The caller needs read permission on the key. Unlike a range request, this also shows the history of a deleted
+//! key, and the retained history.
 
-use super::parameter;
+use super::scan::{BackwardSearch, SEARCH_TIME_MAX, off_request_path, oldest_revision};
+use super::{objects, parameter};
 use crate::auth::base64;
 use crate::backend::Backend;
 use crate::context::{Caller, ServiceContext};
-use crate::error::ApiError;
 use almadia_command::{Author, Cause, Revision};
 use almadia_member::access::Freshness;
-use almadia_store::{Record, RequiredPermission, View};
+use almadia_store::{Provenance, Record, Refusal, RequiredPermission, View};
 use prost::Message;
 use serde_json::{Value, json};
 use tonic::Status;
@@ -37,13 +37,22 @@ impl HistoryQuery {
         let key = key.ok_or_else(|| {
             Status::invalid_argument("parameter key is required and must be base64url-encoded")
         })?;
-        let below = parameter(query, "below")
-            .map(|below| below.parse().map(Revision))
-            .transpose();
-        let below =
-            below.map_err(|_| Status::invalid_argument("parameter below must be a revision number"))?;
-        Ok(Self { key, below })
+        Ok(Self {
+            key,
+            below: below(query)?,
+        })
     }
+}
+
+/// A version or a deletion of the key.
+type KeyVersion = (Record, Provenance);
+
+/// Parses the parameter `below`.
+pub(super) fn below(query: &str) -> Result<Option<Revision>, Status> {
+    let below = parameter(query, "below").map(|below| below.parse().map(Revision));
+    below
+        .transpose()
+        .map_err(|_| Status::invalid_argument("parameter below must be a revision number"))
 }
 
 /// Returns a page of the key's history.
@@ -53,46 +62,100 @@ pub(super) async fn json<B: Backend>(
     query: &str,
 ) -> Result<String, Status> {
     let asked = HistoryQuery::of(query)?;
+    let key = asked.key.clone();
     let need = RequiredPermission::Read {
-        key: &asked.key,
+        key: &key,
         range_end: b"",
     };
-    let view = shared.authorize(caller, Freshness::Linearizable, need).await?;
-    Ok(page(&view, &asked)?.to_string())
+    off_request_path(shared, caller, Freshness::Linearizable, need, move |view| {
+        page(view, &asked)
+    })
+    .await
 }
 
-fn page(view: &View, asked: &HistoryQuery) -> Result<Value, ApiError> {
-    let mut versions = view.history(&asked.key, asked.below).peekable();
-    let mut changes = Vec::new();
-    let (mut last, mut next) = (None, None);
-    while let Some(record) = versions.peek() {
-        let record = record.as_ref().map_err(|refusal| *refusal)?;
-        let revision = record.mod_revision();
-        // The changes of one transaction stay together: the next page begins below a revision.
-        if changes.len() >= PAGE_MAX && last != Some(revision) {
-            next = Some(change(record));
-            break;
+fn page(view: &View, asked: &HistoryQuery) -> Result<Value, Refusal> {
+    let mut page = json!({ "compacted": view.compacted().get() });
+    let (mut versions, mut next) = stored_versions(view, asked)?;
+    let mut below = next
+        .as_ref()
+        .and(versions.last())
+        .map(|(last, _)| last.mod_revision());
+    if view.oldest_retained_revision().is_some() && view.retention_policy().selects(&asked.key) {
+        page["retained"] = oldest_revision(view).get().into();
+        if next.is_none() {
+            (next, below) = add_retained_versions(view, asked, &mut versions)?;
         }
-        last = Some(revision);
-        changes.push(with_provenance(change(record), view, revision));
-        versions.next();
     }
-    let mut page = json!({ "compacted": view.compacted().get(), "changes": changes, "more": next.is_some() });
+    let changes = versions.iter().enumerate().map(|(at, (record, provenance))| {
+        let previous = versions.get(at + 1).map(|(record, _)| record).or(next.as_ref());
+        with_provenance(change(record, previous), provenance)
+    });
+    page["changes"] = changes.collect();
+    page["more"] = below.is_some().into();
+    if let Some(below) = below {
+        page["below"] = below.get().into();
+    }
     // The oldest change of the page is compared with the first one of the next page.
     if let Some(next) = next {
-        page["next"] = next;
+        page["next"] = change(&next, None);
     }
     Ok(page)
 }
 
+/// Returns a page of the versions in the store, and the first record of the next page.
+fn stored_versions(view: &View, asked: &HistoryQuery) -> Result<(Vec<KeyVersion>, Option<Record>), Refusal> {
+    let (mut versions, mut last) = (Vec::new(), None);
+    for record in view.history(&asked.key, asked.below) {
+        let record = record?.into_owned();
+        let revision = record.mod_revision();
+        // The changes of one transaction stay together: the next page begins below a revision.
+        if versions.len() >= PAGE_MAX && last != Some(revision) {
+            return Ok((versions, Some(record)));
+        }
+        last = Some(revision);
+        versions.push((record, view.provenance(revision)));
+    }
+    Ok((versions, None))
+}
+
+/// Fills a page from the retained history. Returns the record before its last one, and where the next page begins.
+fn add_retained_versions(
+    view: &View,
+    asked: &HistoryQuery,
+    versions: &mut Vec<KeyVersion>,
+) -> Result<(Option<Record>, Option<Revision>), Refusal> {
+    let survivor = versions.pop_if(|(record, _)| record.mod_revision() <= view.compacted());
+    let newest = survivor
+        .as_ref()
+        .map_or(view.compacted(), |(record, _)| record.mod_revision());
+    let search = BackwardSearch {
+        key: asked.key.clone().into(),
+        only_deletions: false,
+        below: Revision(newest.get() + 1).min(asked.below.unwrap_or(Revision(i64::MAX))),
+        revisions_max: PAGE_MAX.saturating_sub(versions.len()).max(1),
+        time_max: SEARCH_TIME_MAX,
+    };
+    let (found, below) = search.run(view, |change| change)?;
+    let mut previous = survivor;
+    for change in found.into_iter().map(|found| found.first) {
+        previous = change.previous.map(|record| (record, Provenance::default()));
+        versions.push((change.record, change.provenance));
+    }
+    // No search would find a version that is older than the retained history.
+    if let Some(oldest) = previous.take_if(|(record, _)| record.mod_revision() <= oldest_revision(view)) {
+        versions.push(oldest);
+        return Ok((None, None));
+    }
+    Ok((previous.map(|(record, _)| record), below))
+}
+
 /// Adds the timestamp and author of a revision, if known.
-fn with_provenance(mut change: Value, view: &View, revision: Revision) -> Value {
-    let provenance = view.provenance(revision);
+pub(super) fn with_provenance(mut change: Value, provenance: &Provenance) -> Value {
     if provenance.time_ms != 0 {
         change["time_ms"] = provenance.time_ms.into();
     }
     if !provenance.author.is_empty()
-        && let Ok(author) = Author::decode(provenance.author)
+        && let Ok(author) = Author::decode(&provenance.author[..])
     {
         let cause = match author.cause() {
             Cause::LeaseExpiry => "lease expiry",
@@ -110,7 +173,20 @@ fn with_provenance(mut change: Value, view: &View, revision: Revision) -> Value 
     change
 }
 
-fn change(record: &Record) -> Value {
+fn change(record: &Record, previous: Option<&Record>) -> Value {
+    let mut change = plain_change(record);
+    let [before, after] = [previous, Some(record)]
+        .map(|record| record.filter(|record| !record.is_tombstone()).map(Record::value));
+    if let Some(object) = objects::describe(record.key(), before, after) {
+        if object["is_secret"] == true && after.is_some() {
+            change["value"] = "".into();
+        }
+        change["object"] = object;
+    }
+    change
+}
+
+fn plain_change(record: &Record) -> Value {
     let revision = record.mod_revision().get();
     if record.is_tombstone() {
         return json!({ "revision": revision, "deleted": true });

@@ -46,7 +46,7 @@ pub(super) fn json(latencies: &Latencies) -> Value {
     json!({ "read": of(&latencies[0]), "write": of(&latencies[1]) })
 }
 
-fn quantiles(before: &BucketCounts, now: &BucketCounts) -> Option<Quantiles> {
+pub(super) fn quantiles(before: &BucketCounts, now: &BucketCounts) -> Option<Quantiles> {
     let count = now.count.saturating_sub(before.count);
     let since = |at: usize| before.up_to.get(at).map_or(0, |(_, count)| *count);
     let counts = now.up_to.iter().enumerate();

@@ -4,13 +4,18 @@
 //! cannot read any of it, regardless of `--cors`.
 
 pub(crate) mod broadcaster;
+mod changes;
 mod files;
+mod findings;
 mod frame;
 mod history;
+pub(crate) mod last_hour;
 mod latency;
+mod objects;
 mod origins;
 pub(crate) mod process_stats;
 mod reports;
+mod scan;
 mod stream;
 mod usage;
 
@@ -32,6 +37,9 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 pub(super) enum ConsoleResource {
     File(&'static StaticFile),
     Stream,
+    Findings,
+    LastHour,
+    Changes,
     Watchers,
     Slow,
     History,
@@ -45,6 +53,9 @@ impl ConsoleResource {
     pub(super) fn of(path: &str) -> Option<Self> {
         match path {
             "/console/stream" => Some(Self::Stream),
+            "/console/findings" => Some(Self::Findings),
+            "/console/hour" => Some(Self::LastHour),
+            "/console/changes" => Some(Self::Changes),
             "/console/watchers" => Some(Self::Watchers),
             "/console/slow" => Some(Self::Slow),
             "/console/history" => Some(Self::History),
@@ -90,9 +101,12 @@ impl ConsoleResource {
         let json = match self {
             Self::File(file) => return Ok(file.respond(&parts.headers)),
             Self::Stream => return Ok(stream::respond(shared, parts, &root().await?, caller.clone())),
+            Self::Findings => Box::pin(findings::json(shared, caller)).await?,
+            Self::LastHour => last_hour::json(shared, &root().await?).await,
+            Self::Changes => changes::json(shared, &caller, query).await?,
             Self::History => history::json(shared, &caller, query).await?,
             Self::Sizes => usage::sizes(shared, caller, query).await?,
-            Self::Activity => usage::activity(shared, caller).await?,
+            Self::Activity => usage::activity(shared, &root().await?).await,
             Self::Quotas => usage::quotas(shared, caller).await?,
             Self::Slow => reports::slow(shared.slow_log(&root().await?)),
             Self::Watchers => reports::watchers(&shared.backend.watches(&root().await?)),

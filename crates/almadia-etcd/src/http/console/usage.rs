@@ -5,18 +5,16 @@
 use super::parameter;
 use crate::auth::base64;
 use crate::backend::Backend;
-use crate::context::{Caller, ServiceContext};
+use crate::context::{Caller, MemberQuery, RootPermit, ServiceContext};
 use crate::proto::almadia_v1 as pb;
 use crate::services::{quotas, usage};
 use almadia_proto::message;
+use prost::Message;
 use serde_json::{Value, json};
 use tonic::Status;
 
 /// Maximum number of rows in the size report. The remaining, smaller prefixes are only counted.
 const PREFIXES_MAX: u32 = 50;
-
-/// Maximum number of rows per metric in the activity report.
-const ACTIVITIES_MAX: u32 = 10;
 
 /// Maximum number of quotas listed, fullest first.
 const QUOTAS_MAX: usize = 100;
@@ -43,24 +41,27 @@ pub(super) async fn sizes<B: Backend>(
     Ok(json.to_string())
 }
 
-/// Returns the busiest prefixes, keys and clients of this member.
-pub(super) async fn activity<B: Backend>(
-    shared: &ServiceContext<B>,
-    caller: Caller,
-) -> Result<String, Status> {
-    let request = message!(pb::TopRequest {
-        limit: ACTIVITIES_MAX
-    });
-    let report = usage::top(shared, caller, request).await?.answer.0;
+/// Returns the busiest prefixes, keys and clients of this member, and in `members` those of each member.
+pub(super) async fn activity<B: Backend>(shared: &ServiceContext<B>, root: &RootPermit) -> String {
+    let responses = shared.query_members(root, MemberQuery::Activity, true).await;
+    let members = Value::from_iter(responses.into_iter().map(|(member, response)| {
+        let report = response.and_then(|response| pb::TopResponse::decode(response).ok());
+        json!({ "name": member.info.name, "activity": report.map(activity_report) })
+    }));
+    let mut json = members[0]["activity"].clone();
+    json["members"] = members;
+    json.to_string()
+}
+
+fn activity_report(report: pb::TopResponse) -> Value {
     let rows = |rows: &[pb::Activity]| rows.iter().map(activity_row).collect::<Value>();
-    let json = json!({
+    json!({
         "interval_ms": report.interval_ms,
         "total": activity_row(&report.total.unwrap_or_default()),
         "prefixes": rows(&report.prefixes),
         "keys": rows(&report.keys),
         "clients": rows(&report.clients),
-    });
-    Ok(json.to_string())
+    })
 }
 
 /// Returns the quotas with the highest utilization, and the total number of quotas.

@@ -169,7 +169,7 @@ fn by_id(members: Vec<ClusterMember>) -> Vec<pb::Member> {
     members
 }
 
-fn member(member: ClusterMember) -> pb::Member {
+pub(super) fn member(member: ClusterMember) -> pb::Member {
     pb::Member {
         id: member.id.get(),
         name: member.info.name,

@@ -32,7 +32,7 @@ pub(crate) async fn serve<B: Backend>(
     })
 }
 
-async fn get<B: Backend>(
+pub(crate) async fn get<B: Backend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::RetentionGetRequest,

@@ -41,6 +41,8 @@ pub(super) struct HistorySession<B> {
     /// Completes when the member can no longer serve the stream.
     cut: Pin<Box<dyn Future<Output = ApiError> + Send>>,
     _slot: Slot,
+    /// Counts the stream as a continuous backup.
+    _backup: Option<Arc<()>>,
 }
 
 struct ChangeStream<B> {
@@ -71,6 +73,8 @@ impl<B: Backend> HistorySession<B> {
             return Err(error.into());
         }
         let follows = request.follow;
+        // Only a restore needs the payloads.
+        let is_backup = follows && request.events && request.event_payloads;
         let view = shared
             .authorize(&caller, Freshness::Linearizable, RequiredPermission::User)
             .await?;
@@ -89,6 +93,7 @@ impl<B: Backend> HistorySession<B> {
         Ok(Self {
             cut: shared.cut(follows || wants_leader),
             _slot: slot,
+            _backup: is_backup.then(|| shared.continuous_backups.clone()),
             stream: ChangeStream {
                 cursor: reader.start(&view),
                 shared,

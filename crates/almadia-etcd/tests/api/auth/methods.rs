@@ -263,6 +263,7 @@ fn own() -> Vec<MethodCase> {
         admin("almadia.v1.Admin/Heal", AllowedUsers::Root).comes_to(disabled),
         admin("almadia.v1.Admin/Crash", AllowedUsers::Root).comes_to(disabled),
         admin("almadia.v1.MemberHealth/Get", AllowedUsers::Users),
+        admin("almadia.v1.Diagnosis/Inspect", AllowedUsers::Root),
         admin("almadia.v1.History/Changes", AllowedUsers::Users),
         admin("almadia.v1.History/RevisionAt", AllowedUsers::Users),
         admin("almadia.v1.Retention/Get", AllowedUsers::Users),

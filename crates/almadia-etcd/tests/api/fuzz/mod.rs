@@ -213,6 +213,7 @@ targets! {
     reflection: "grpc.reflection.v1.ServerReflection", FakeBackend;
     admin: "almadia.v1.Admin", FakeBackend;
     member_health: "almadia.v1.MemberHealth", FakeBackend;
+    diagnosis: "almadia.v1.Diagnosis", FakeBackend;
     history: "almadia.v1.History", FakeBackend;
     usage: "almadia.v1.Usage", FakeBackend;
     retention: "almadia.v1.Retention", FakeBackend;

@@ -97,6 +97,7 @@ async fn every_service_can_be_described() {
         "almadia.v1.Usage",
         "almadia.v1.Quotas",
         "almadia.v1.Retention",
+        "almadia.v1.Diagnosis",
         "grpc.health.v1.Health",
         "grpc.reflection.v1.ServerReflection",
     ] {

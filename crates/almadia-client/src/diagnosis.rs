@@ -1,21 +1,30 @@
-//! Gathers facts about a cluster, and reports the findings that [`rules`] derives from them.
+//! Adds findings to `status` and `health`, from the facts that those commands have.
 //!
-//! Findings are warnings: they never change the exit code of a command.
-
-pub(crate) mod rules;
+//! Here all findings are warnings: they never change the exit code.
 
 use std::time::Duration;
 
+use almadia_diagnosis::{Finding, Severity, failure_tolerance};
 use almadia_proto::almadia_v1::member_health_client::MemberHealthClient;
-use almadia_proto::almadia_v1::{ClusterResponse, MemberHealthRequest};
+use almadia_proto::almadia_v1::{ClusterFacts, ClusterResponse, MemberFacts, MemberHealthRequest};
 use almadia_proto::etcdserverpb::Member;
+use almadia_proto::message;
 use serde_json::json;
 
-use self::rules::{ClusterFacts, EndpointFacts};
 use crate::cluster::Cluster;
 use crate::fan_out::{self, EndpointResponse};
 use crate::members::client_addresses;
-use crate::output::{Report, without_controls};
+use crate::output::Report;
+
+/// The kinds of findings that the commands' tables already show, or that need the facts of all members.
+const OMITTED: [&str; 6] = [
+    "disk_stalled",
+    "endpoint_unreachable",
+    "member_down",
+    "member_waits",
+    "no_quorum",
+    "unhealthy",
+];
 
 /// Completes what a command has learned with the health of each endpoint that has responded, as far as it arrives
 /// within `limit`. etcd and earlier releases report no health.
@@ -49,30 +58,47 @@ pub(crate) async fn gather<T>(
                 .any(|address| address.authority == asked.address.authority),
             id => id == member.id,
         };
-        EndpointFacts {
+        message!(MemberFacts {
             endpoint: asked.address.authority.clone(),
             member: members.iter().find(is_at_endpoint).cloned(),
-            error: asked.answer.as_ref().err().cloned(),
+            error: asked.answer.as_ref().err().cloned().unwrap_or_default(),
             health,
-        }
+        })
     });
-    ClusterFacts {
-        endpoints: endpoints.collect(),
-        leader_view,
-    }
+    message!(ClusterFacts {
+        members: endpoints.collect(),
+        leader_view
+    })
 }
 
 /// Appends the findings to the report.
 pub(crate) fn add(report: &mut Report, facts: &ClusterFacts) {
-    let findings = rules::findings(facts);
+    let mut findings = almadia_diagnosis::findings(facts);
+    findings.retain(|finding| finding.severity != Severity::Note && !OMITTED.contains(&finding.kind));
     for finding in &findings {
         report
             .text
-            .extend(format!("warning: {}\n", without_controls(&finding.message)).bytes());
+            .extend(format!("warning: {}\n", line(finding)).bytes());
     }
-    report.json["failure_tolerance"] = json!(facts.leader_view.as_ref().and_then(rules::failure_tolerance));
+    report.json["failure_tolerance"] = json!(facts.leader_view.as_ref().and_then(failure_tolerance));
     report.json["warnings"] = findings
         .iter()
-        .map(|finding| json!({ "kind": finding.kind, "endpoint": finding.endpoint, "message": finding.message }))
+        .map(
+            |finding| json!({ "kind": finding.kind, "endpoint": finding.endpoint, "message": line(finding) }),
+        )
         .collect();
+}
+
+fn line(
+    Finding {
+        message,
+        advice,
+        commands,
+        ..
+    }: &Finding,
+) -> String {
+    match commands.is_empty() {
+        true => format!("{message}; {advice}"),
+        false => format!("{message}; {advice}: run '{}'", commands.join("', and then '")),
+    }
 }

@@ -1,0 +1,85 @@
+//! Explains what is wrong with a cluster, and what to do next: `almadia doctor`.
+
+mod bundle;
+mod collect;
+mod render;
+
+use std::path::PathBuf;
+
+use almadia_diagnosis::Severity;
+
+use crate::cluster::Cluster;
+use crate::error::{CommandError, EXIT_FAILED};
+use crate::output::{Report, tell_line};
+
+/// The arguments of `almadia doctor`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Examines all members through any endpoint, also without a quorum, and changes nothing. Prints the worst finding first,
+each with its evidence and the next step. Exits with code 1 if there is a problem; warnings and notes do not count. With
+authentication enabled, only root can test disks, links and DNS, and see clients, events and settings.
+
+Examples:
+  almadia doctor
+  almadia doctor --can-stop almadia-1 && systemctl stop almadia
+  almadia doctor --bundle report.json         for a bug report
+  almadia doctor --from report.json")]
+#[non_exhaustive]
+pub struct DoctorArguments {
+    /// Exit with code 0 only if the cluster stays healthy without the member that has this name or ID.
+    #[arg(long, value_name = "NAME")]
+    can_stop: Option<String>,
+    /// Also write the status, settings, metrics and events of all members to this file, without values, secrets or key
+    /// names.
+    #[arg(long, value_name = "FILE")]
+    bundle: Option<PathBuf>,
+    /// Include the names of busy keys and of prefixes in the bundle.
+    #[arg(long, requires = "bundle")]
+    key_names: bool,
+    /// Examine this bundle instead of a cluster.
+    #[arg(long, value_name = "FILE", conflicts_with = "bundle")]
+    from: Option<PathBuf>,
+    /// Disregard these kinds of findings, such as slow_link between distant sites.
+    #[arg(long, value_name = "KIND", value_delimiter = ',')]
+    ignore: Vec<String>,
+}
+
+/// Runs the command. `connect` is not called for a bundle, which needs no certificate or password.
+pub async fn run(
+    arguments: &DoctorArguments,
+    connect: impl FnOnce() -> Result<Cluster, CommandError>,
+) -> Result<Report, CommandError> {
+    let facts = match &arguments.from {
+        Some(path) => bundle::read(path)?,
+        None => collect::facts(&connect()?).await?,
+    };
+    if let Some(path) = &arguments.bundle {
+        bundle::write(path, facts.clone(), arguments.key_names)?;
+        tell_line(&format!("wrote the bundle to {}", path.display()));
+    }
+    let mut findings = almadia_diagnosis::findings(&facts);
+    findings.retain(|finding| {
+        !arguments
+            .ignore
+            .iter()
+            .any(|kind| kind.trim().replace('-', "_") == finding.kind)
+    });
+    let options =
+        render::connection_options(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    for command in findings.iter_mut().flat_map(|finding| &mut finding.commands) {
+        command.push_str(&options);
+    }
+    let verdict = arguments
+        .can_stop
+        .as_ref()
+        .map(|name| almadia_diagnosis::can_stop(&facts, &findings, name));
+    let verdict = verdict.transpose().map_err(CommandError::Usage)?;
+    let is_healthy = findings
+        .iter()
+        .all(|finding| finding.severity != Severity::Problem);
+    let mut report = render::report(&facts, &findings, is_healthy, verdict.as_ref());
+    if !verdict.map_or(is_healthy, |verdict| verdict.is_safe) {
+        report.exit_code = EXIT_FAILED;
+    }
+    Ok(report)
+}

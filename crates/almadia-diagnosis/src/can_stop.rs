@@ -1,0 +1,96 @@
+//! Decides whether the cluster stays healthy without one member.
+//!
+//! Unlike the rules, it needs evidence of health: a member about which nothing is known does not count.
+
+use almadia_proto::almadia_v1::ClusterFacts;
+
+use crate::facts::{ClusterState, MemberState, Presence, names};
+use crate::finding::Finding;
+use crate::text::without_controls;
+
+/// Whether a member may be stopped.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct StopVerdict {
+    /// The cluster stays healthy without the member.
+    pub is_safe: bool,
+    /// The verdict and its reason, without control characters.
+    pub message: String,
+}
+
+/// Judges the stop of the member with this name or hexadecimal ID, given the findings that the operator has not ignored.
+///
+/// # Errors
+/// Lists the members if not exactly one matches.
+pub fn can_stop(facts: &ClusterFacts, findings: &[Finding], name: &str) -> Result<StopVerdict, String> {
+    let (cluster, name) = (ClusterState::new(facts), name.trim());
+    let listed = cluster.members().filter(|member| member.facts.member.is_some());
+    let id = u64::from_str_radix(name.trim_start_matches("0x"), 16).ok();
+    let matches = listed
+        .clone()
+        .filter(|member| member.name == name || Some(member.id) == id);
+    let outcome = match Vec::from_iter(matches)[..] {
+        [member] => judge(&cluster, findings, member),
+        [] if !cluster.is_listed() => Err("the members cannot be listed".to_owned()),
+        [] => {
+            return Err(format!(
+                "no member is named {name}; the members are {}",
+                names(listed)
+            ));
+        }
+        _ => {
+            return Err(format!(
+                "several members are named {name}; use the ID that 'almadia members' shows"
+            ));
+        }
+    };
+    Ok(StopVerdict {
+        is_safe: outcome.is_ok(),
+        message: without_controls(&match outcome {
+            Ok(reason) => format!("{name} can be stopped: {reason}"),
+            Err(reason) => format!("do not stop {name}: {reason}"),
+        }),
+    })
+}
+
+fn judge(
+    cluster: &ClusterState<'_>,
+    findings: &[Finding],
+    stopped: &MemberState<'_>,
+) -> Result<String, String> {
+    if !cluster.has_leader() {
+        return Err("the cluster has no leader".to_owned());
+    }
+    if stopped.presence == Presence::Running
+        && let Some(finding) = findings.iter().find(|finding| finding.endangers_restart)
+    {
+        return Err(format!("it may be unable to rejoin, because {}", finding.message));
+    }
+    // A bad link to the stopped member no longer matters.
+    let relevant = findings
+        .iter()
+        .filter(|finding| !finding.impaired.contains(&stopped.id));
+    let impaired = Vec::from_iter(relevant.flat_map(|finding| &finding.impaired));
+    let others = cluster
+        .members()
+        .filter(|member| member.votes && member.id != stopped.id);
+    let (healthy, unhealthy): (Vec<_>, Vec<_>) = others.partition(|member| {
+        member.is_working()
+            && member.has_leader().is_some()
+            && !member.facts.inspection_error.contains("timed out")
+            && member.metric("almadia_recovered") != Some(0.0)
+            && !impaired.contains(&&member.id)
+    });
+    let need = format!(
+        "the quorum needs {} of {} voters",
+        cluster.quorum(),
+        cluster.voter_count()
+    );
+    if healthy.len() >= cluster.quorum() {
+        Ok(format!("{need}, and these are healthy: {}", names(healthy)))
+    } else if unhealthy.is_empty() {
+        Err(need)
+    } else {
+        Err(format!("{need}, and cannot rely on {}", names(unhealthy)))
+    }
+}

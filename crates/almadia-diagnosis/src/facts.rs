@@ -1,0 +1,241 @@
+//! Combines the available sources into each member's state, and counts the quorum.
+
+use almadia_proto::almadia_v1::{ClusterFacts, ClusterMember, ClusterResponse, LinkTest, MemberFacts};
+
+use crate::metrics::samples;
+
+/// The part of its startup message by which every release says that it has no data, and has found a cluster.
+const AWAITS_ADMISSION: &str = "waiting to be added to that cluster";
+/// The part that all startup messages have.
+const STARTING: &str = "does not serve yet";
+/// The part of the handshake error that a member without data returns to its peers.
+const HAS_NO_CLUSTER: &str = "does not belong to a cluster yet";
+
+const HAS_LEADER: &str = "etcd_server_has_leader";
+
+pub(crate) struct ClusterState<'a> {
+    pub(crate) facts: &'a ClusterFacts,
+    members: Vec<MemberState<'a>>,
+}
+
+pub(crate) struct MemberState<'a> {
+    pub(crate) facts: &'a MemberFacts,
+    /// 0 if unknown.
+    pub(crate) id: u64,
+    /// The name, or else the endpoint or the ID.
+    pub(crate) name: String,
+    pub(crate) presence: Presence,
+    /// False for an endpoint at which the cluster lists no member.
+    pub(crate) votes: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// The member responds to the observer or to a peer.
+    Running,
+    /// The member is loading its data, or waits to bootstrap or join.
+    Starting,
+    /// The member runs without the data that it had.
+    Wiped,
+    Down,
+}
+
+/// Returns how many more voters can fail without a loss of the quorum, or `None` if there is no quorum.
+pub fn failure_tolerance(view: &ClusterResponse) -> Option<usize> {
+    let voters = view.members.iter().filter(|member| member.votes);
+    let quorum = quorum_of(voters.clone().count());
+    voters.filter(|voter| voter.heard).count().checked_sub(quorum)
+}
+
+/// Returns whether a started member has provided any of these facts.
+pub fn is_running(facts: &MemberFacts) -> bool {
+    facts.health.is_some() || facts.status.is_some() || samples(facts, HAS_LEADER).next().is_some()
+}
+
+/// Returns the ID that the member at an endpoint has reported.
+pub fn member_id(facts: &MemberFacts) -> Option<u64> {
+    let health = facts
+        .health
+        .as_ref()
+        .map(|health| health.member_id)
+        .filter(|id| *id != 0);
+    health
+        .or_else(|| Some(facts.status.as_ref()?.header?.member_id))
+        .or_else(|| u64::from_str_radix(samples(facts, "etcd_server_id").next()?.label(), 16).ok())
+}
+
+fn quorum_of(voter_count: usize) -> usize {
+    voter_count / 2 + 1
+}
+
+impl<'a> ClusterState<'a> {
+    pub(crate) fn new(facts: &'a ClusterFacts) -> Self {
+        let members = facts
+            .members
+            .iter()
+            .map(|member| MemberState::new(facts, member))
+            .collect();
+        Self { facts, members }
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = &MemberState<'a>> + Clone {
+        self.members.iter()
+    }
+
+    pub(crate) fn running(&self) -> impl Iterator<Item = &MemberState<'a>> + Clone {
+        self.members()
+            .filter(|member| member.presence == Presence::Running)
+    }
+
+    /// Whether the membership is known. Otherwise there are only endpoints.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.members().any(|member| member.facts.member.is_some())
+    }
+
+    pub(crate) fn has_leader(&self) -> bool {
+        self.leader_view().is_some() || self.members().any(|member| member.has_leader() == Some(true))
+    }
+
+    pub(crate) fn leader(&self) -> Option<&MemberState<'a>> {
+        self.members()
+            .find(|member| member.is_set("etcd_server_is_leader") && member.is_set(HAS_LEADER))
+    }
+
+    pub(crate) fn leader_view(&self) -> Option<&ClusterResponse> {
+        self.facts
+            .leader_view
+            .as_ref()
+            .filter(|view| !view.members.is_empty())
+    }
+
+    pub(crate) fn voter_count(&self) -> usize {
+        match self.leader_view() {
+            Some(view) => view.members.iter().filter(|member| member.votes).count(),
+            None if self.is_listed() => self.members().filter(|member| member.votes).count(),
+            None => self.highest("almadia_cluster_voters").unwrap_or(0.0) as usize,
+        }
+    }
+
+    pub(crate) fn quorum(&self) -> usize {
+        quorum_of(self.voter_count())
+    }
+
+    /// Counts the voters that can acknowledge a write, or returns `None` without the leader's view.
+    pub(crate) fn working_voter_count(&self) -> Option<usize> {
+        let has_failed = |id| {
+            self.members()
+                .any(|member| member.id == id && !member.is_working())
+        };
+        let voters = self.leader_view()?.members.iter().filter(|member| member.votes);
+        Some(
+            voters
+                .filter(|voter| voter.heard && !has_failed(voter.member_id))
+                .count(),
+        )
+    }
+
+    /// Returns the highest value of a metric on any member.
+    pub(crate) fn highest(&self, name: &str) -> Option<f64> {
+        self.members()
+            .filter_map(|member| member.metric(name))
+            .reduce(f64::max)
+    }
+
+    pub(crate) fn now_seconds(&self) -> f64 {
+        self.facts.time_ms as f64 / 1000.0
+    }
+}
+
+impl<'a> MemberState<'a> {
+    fn new(cluster: &ClusterFacts, facts: &'a MemberFacts) -> Self {
+        let listed = facts.member.as_ref();
+        let id = listed.map(|member| member.id).or(member_id(facts)).unwrap_or(0);
+        let mut names = listed
+            .map(|member| &member.name)
+            .into_iter()
+            .chain([&facts.endpoint]);
+        let mut view = cluster.leader_view.iter().flat_map(|view| &view.members);
+        let seen = view.find(|seen| seen.member_id == id);
+        Self {
+            facts,
+            id,
+            name: names
+                .find(|name| !name.is_empty())
+                .cloned()
+                .unwrap_or_else(|| format!("{id:x}")),
+            presence: presence(cluster, facts, id, seen),
+            votes: listed.is_some_and(|member| seen.map_or(!member.is_learner, |seen| seen.votes)),
+        }
+    }
+
+    pub(crate) fn metric(&self, name: &str) -> Option<f64> {
+        samples(self.facts, name).next().map(|sample| sample.value)
+    }
+
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.metric(name).is_some_and(|value| value > 0.0)
+    }
+
+    pub(crate) fn has_leader(&self) -> Option<bool> {
+        let status = self.facts.status.as_ref().map(|status| status.leader != 0);
+        self.metric(HAS_LEADER).map(|value| value > 0.0).or(status)
+    }
+
+    /// Returns the name of the member's health problem.
+    pub(crate) fn health_problem(&self) -> Option<&'a str> {
+        let mut metrics = samples(self.facts, "almadia_health_problem");
+        match &self.facts.health {
+            Some(health) => Some(health.problem.as_str()).filter(|problem| !problem.is_empty()),
+            None => metrics
+                .find(|sample| sample.value > 0.0)
+                .map(|sample| sample.label()),
+        }
+    }
+
+    /// Whether the member can acknowledge a write, as far as is known.
+    pub(crate) fn is_working(&self) -> bool {
+        let is_unready = self
+            .facts
+            .health
+            .as_ref()
+            .is_some_and(|health| health.fails_readiness);
+        self.presence == Presence::Running && self.has_leader() != Some(false) && !is_unready
+    }
+
+    pub(crate) fn link_to(&self, peer: &Self) -> Option<&'a LinkTest> {
+        self.facts.links.iter().find(|link| link.peer_id == peer.id)
+    }
+}
+
+fn presence(cluster: &ClusterFacts, facts: &MemberFacts, id: u64, seen: Option<&ClusterMember>) -> Presence {
+    let links = cluster.members.iter().flat_map(|peer| &peer.links);
+    let errors = Vec::from_iter(links.filter(|link| link.peer_id == id).map(|link| &link.error));
+    let is_empty =
+        facts.error.contains(AWAITS_ADMISSION) || errors.iter().any(|error| error.contains(HAS_NO_CLUSTER));
+    // A member that has never published its name is new, and has lost nothing.
+    let has_started_before = facts
+        .member
+        .as_ref()
+        .is_some_and(|member| !member.name.is_empty());
+    // The leader takes a moment to notice a failure, so a link test is the better evidence.
+    let is_reached = match errors.is_empty() {
+        true => seen.is_some_and(|seen| seen.heard),
+        false => errors.iter().any(|error| error.is_empty()),
+    };
+    if is_running(facts) {
+        Presence::Running
+    } else if is_empty && has_started_before {
+        Presence::Wiped
+    } else if is_empty || facts.error.contains(STARTING) {
+        Presence::Starting
+    } else if is_reached {
+        Presence::Running
+    } else {
+        Presence::Down
+    }
+}
+
+/// Lists the names of members.
+pub(crate) fn names<'a>(members: impl IntoIterator<Item = &'a MemberState<'a>>) -> String {
+    Vec::from_iter(members.into_iter().map(|member| member.name.as_str())).join(", ")
+}

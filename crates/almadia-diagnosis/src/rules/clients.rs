@@ -1,0 +1,156 @@
+//! Reports the busiest client, full prefixes and slow watchers.
+
+use std::collections::BTreeMap;
+
+use almadia_metrics::format_size;
+use almadia_proto::almadia_v1::{Activity, TopResponse};
+
+use crate::facts::{ClusterState, MemberState, names};
+use crate::finding::Finding;
+use crate::finding::Severity::{Note, Problem, Warning};
+use crate::metrics::samples;
+use crate::text::shell_word;
+use crate::thresholds::{
+    HEAVY_BYTES_PER_SECOND, HEAVY_WRITES_PER_SECOND, PREFIX_QUOTA_SHARE, QUEUED_PROPOSALS,
+    WATCHER_LAG_REVISIONS,
+};
+
+/// The share of a client's load that a prefix must have to be named with it.
+const PREFIX_SHARE_MIN: f64 = 0.8;
+
+/// The suggested rate limit, as a share of a heavy load.
+const SUGGESTED_SHARE: f64 = 0.1;
+
+/// The accepted requests of a client or a prefix per second, on all members.
+#[derive(Default)]
+struct RequestRates<'a> {
+    writes: f64,
+    written_bytes: f64,
+    reads: f64,
+    members: Vec<&'a MemberState<'a>>,
+}
+
+impl RequestRates<'_> {
+    /// A load of 1 is heavy.
+    fn write_load(&self) -> f64 {
+        (self.writes / HEAVY_WRITES_PER_SECOND).max(self.written_bytes / HEAVY_BYTES_PER_SECOND)
+    }
+
+    /// A read counts as a tenth of a write.
+    fn load(&self) -> f64 {
+        self.write_load() + self.reads / HEAVY_WRITES_PER_SECOND / 10.0
+    }
+}
+
+pub(super) fn busiest_client(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let clients = rates(cluster, |top| &top.clients).into_iter();
+    let (client, rate) = clients.max_by(|(_, one), (_, other)| one.load().total_cmp(&other.load()))?;
+    let prefixes = rates(cluster, |top| &top.prefixes).into_iter();
+    let prefixes = prefixes.filter(|(_, own)| own.load() >= PREFIX_SHARE_MIN * rate.load());
+    let prefix = prefixes
+        .map(|(prefix, _)| prefix)
+        .max_by_key(|prefix| prefix.len());
+    let message = format!(
+        "the busiest client is {}, with {:.0} writes/s ({}/s) and {:.0} reads/s through {}{}",
+        String::from_utf8_lossy(client),
+        rate.writes.ceil(),
+        format_size(rate.written_bytes as i64),
+        rate.reads.ceil(),
+        names(rate.members.iter().copied()),
+        prefix.map_or_else(String::new, |prefix| format!(
+            "; the busiest prefix is {}",
+            shell_word(prefix)
+        )),
+    );
+    let finding = match cluster.highest("almadia_proposals_queued") {
+        Some(queued) if queued >= QUEUED_PROPOSALS => Finding::new(
+            Problem,
+            "overload",
+            format!("{queued} writes are queued; {message}"),
+        ),
+        _ if rate.write_load() >= 1.0 => Finding::new(Warning, "heavy_client", message),
+        _ => return Some(Finding::new(Note, "busiest_client", message)),
+    };
+    // A shell would cut the argument at a zero byte, and the limit would then apply to other keys.
+    Some(
+        match prefix.filter(|prefix| !prefix.contains(&0) && !prefix.starts_with(b"-")) {
+            Some(prefix) => finding
+                .advise("if this load is not intended, stop the client, or limit the prefix")
+                .run(format!(
+                    "quota set {} --writes-per-second {:.0}",
+                    shell_word(prefix),
+                    (SUGGESTED_SHARE * rate.writes / rate.write_load()).max(1.0)
+                )),
+            None => finding
+                .advise("if this load is not intended, stop the client; see what it writes")
+                .run("top"),
+        },
+    )
+}
+
+pub(super) fn prefix_quota(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let member = cluster.leader()?;
+    let kinds = [
+        ("bytes", "almadia_quota_limit_bytes"),
+        ("keys", "almadia_quota_limit_keys"),
+    ];
+    let shares = kinds.into_iter().flat_map(|(unit, name)| {
+        samples(member.facts, name)
+            .filter(|limit| limit.value > 0.0)
+            .filter_map(move |limit| {
+                let used = member.metric(&format!("almadia_quota_used_{unit}{}", limit.labels))?;
+                Some((used / limit.value, limit, unit))
+            })
+    });
+    let (share, limit, unit) = shares.max_by(|one, other| one.0.total_cmp(&other.0))?;
+    (share >= PREFIX_QUOTA_SHARE).then(|| {
+        let message = format!(
+            "the prefix \"{}\" uses {:.0} % of its quota of {} {unit}",
+            limit.label(),
+            share * 100.0,
+            limit.value
+        );
+        Finding::new(
+            if share >= 1.0 { Problem } else { Warning },
+            "prefix_quota",
+            message,
+        )
+        .advise("delete keys or raise the limit, and check the other quotas")
+        .run("quota list")
+    })
+}
+
+pub(super) fn slow_watcher(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let lag = member.metric("almadia_watcher_lag_revisions")?;
+    (lag >= WATCHER_LAG_REVISIONS).then(|| {
+        member
+            .finding(
+                Warning,
+                "slow_watcher",
+                format!("has a watcher that lags by {lag} revisions"),
+            )
+            .advise("fix the client that does not read its events, before a compaction cancels its watch")
+    })
+}
+
+fn rates<'a>(
+    cluster: &'a ClusterState<'a>,
+    rows: fn(&TopResponse) -> &Vec<Activity>,
+) -> BTreeMap<&'a [u8], RequestRates<'a>> {
+    let mut all = BTreeMap::<_, RequestRates<'_>>::new();
+    for member in cluster.members() {
+        let Some(top) = &member.facts.activity else {
+            continue;
+        };
+        for row in rows(top).iter().filter(|row| row.writes > 0 || row.reads > 0) {
+            let accepted = 1.0 - row.rejected as f64 / (row.writes as f64 + row.reads as f64);
+            let scale = accepted.max(0.0) * 1000.0 / top.interval_ms.max(1) as f64;
+            let rates = all.entry(&row.name[..]).or_default();
+            rates.writes += row.writes as f64 * scale;
+            rates.written_bytes += row.written_bytes as f64 * scale;
+            rates.reads += row.reads as f64 * scale;
+            rates.members.push(member);
+        }
+    }
+    all
+}

@@ -1,0 +1,227 @@
+//! Reports members that are missing, lag, or differ from the others.
+
+use std::collections::BTreeMap;
+
+use crate::facts::{ClusterState, MemberState, Presence, names};
+use crate::finding::Finding;
+use crate::finding::Severity::{Problem, Warning};
+use crate::metrics::samples;
+use crate::text::shell_word;
+use crate::thresholds::LAG_ENTRIES;
+
+pub(super) fn different_clusters(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let groups = differences(cluster, |member| {
+        Some(format!("{:x}", member.facts.status.as_ref()?.header?.cluster_id))
+    })?;
+    Some(
+        Finding::new(Problem, "different_clusters", format!("the members have different cluster IDs: {groups}"))
+            .advise("check --endpoints. If it is right, replace the member that differs, or restore all from one snapshot"),
+    )
+}
+
+pub(super) fn migration(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let mut healths = cluster
+        .members()
+        .filter_map(|member| member.facts.health.as_ref());
+    healths.any(|health| health.is_migrating).then(|| {
+        Finding::new(
+            Problem,
+            "migration",
+            "a migration into this cluster is in progress, so it rejects client writes",
+        )
+        .advise("'almadia migrate --from SOURCE' shows the lag with --verify, and finishes with --cut-over")
+    })
+}
+
+pub(super) fn empty_data_directory(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let listed = member
+        .facts
+        .member
+        .as_ref()
+        .filter(|_| member.presence == Presence::Wiped)?;
+    let finding = |remedy| {
+        member
+            .fault("empty_data_directory", "has an empty data directory")
+            .advise(format!(
+                "check its --data-dir and its volume. If the data is lost, {remedy}"
+            ))
+    };
+    Some(match cluster.leader_view() {
+        None if !cluster.has_leader() => {
+            finding("start the other members, because a replacement needs a quorum")
+        }
+        Some(view) if view.unattended => finding("wait for the cluster to replace the member"),
+        _ => finding("replace the member")
+            .run(format!("member remove {:x}", listed.id))
+            .run(format!(
+                "member add {} --peer-urls {}{}",
+                // The member publishes its own name, and a leading dash would make this one a flag.
+                shell_word(listed.name.trim_start_matches('-').as_bytes()),
+                shell_word(listed.peer_ur_ls.join(",").as_bytes()),
+                if listed.is_learner { " --learner" } else { "" }
+            )),
+    })
+}
+
+pub(super) fn down(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    if member.presence != Presence::Down || is_stray(cluster, member) {
+        return None;
+    }
+    if let Some(listed) = member
+        .facts
+        .member
+        .as_ref()
+        .filter(|listed| listed.name.is_empty())
+    {
+        let urls = listed.peer_ur_ls.join(",");
+        let finding = member.fault(
+            "member_not_started",
+            format!("was added at {urls}, but has never started"),
+        );
+        return Some(
+            finding
+                .advise("start the member, or else remove it")
+                .run(format!("member remove {:x}", listed.id)),
+        );
+    }
+    let by_peer = cluster
+        .members()
+        .find_map(|peer| Some(format!("{} reports: {}", peer.name, peer.link_to(member)?.error)));
+    let own = Some(member.facts.error.clone()).filter(|error| !error.is_empty());
+    let evidence = Vec::from_iter(own.into_iter().chain(by_peer)).join("; ");
+    let advice = if evidence.contains("certificate") || evidence.contains("TLS") {
+        "check the certificates and TLS settings at both ends"
+    } else if cluster.running().next().is_none() {
+        "check --endpoints; if it is right, read the end of the member's log, and start it with its data directory"
+    } else {
+        "check its machine and the end of its log, and start it with its data directory"
+    };
+    Some(
+        member
+            .fault("member_down", format!("is down or unreachable: {evidence}"))
+            .advise(advice),
+    )
+}
+
+pub(super) fn starting(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    (member.presence == Presence::Starting).then(|| {
+        let predicate = format!("has not joined the cluster: {}", member.facts.error);
+        member
+            .fault("member_waits", predicate.trim_end_matches(": "))
+            .advise("wait if it is loading its data; otherwise start the other members, or correct --initial-cluster")
+    })
+}
+
+pub(super) fn endpoint_unreachable(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let state = match member.presence {
+        _ if member.facts.error.is_empty() => return None,
+        Presence::Running => "is running, but does not serve this client",
+        Presence::Down if is_stray(cluster, member) => "is advertised by no member, and does not respond",
+        _ => return None,
+    };
+    Some(
+        member
+            .finding(
+                Warning,
+                "endpoint_unreachable",
+                format!("{state}: {}", member.facts.error),
+            )
+            .advise(
+                "check --endpoints, the member's --advertise-client-urls, and the network from this machine",
+            ),
+    )
+}
+
+pub(super) fn lagging(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let lag = cluster
+        .leader()?
+        .metric(&format!("almadia_peer_lag_entries{{To=\"{:x}\"}}", member.id))?;
+    (lag > LAG_ENTRIES && member.is_working()).then(|| {
+        member
+            .fault(
+                "follower_lagging",
+                format!("lags {lag} entries behind the leader"),
+            )
+            .advise("wait if it has just returned; otherwise check its disk, CPU and network")
+    })
+}
+
+pub(super) fn mixed_versions(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let groups = differences(cluster, |member| {
+        let release = samples(member.facts, "almadia_build_info").next()?.label();
+        Some(match member.metric("almadia_max_cluster_version") {
+            Some(version) => format!("{release} (up to cluster version {version})"),
+            None => release.to_owned(),
+        })
+    })?;
+    Some(
+        Finding::new(
+            Warning,
+            "mixed_versions",
+            format!("the members run different versions: {groups}"),
+        )
+        .advise("finish the upgrade, and give all members the same --max-cluster-version"),
+    )
+}
+
+pub(super) fn size_differs(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let (target, voters) = (
+        cluster.leader()?.metric("almadia_cluster_wished_size")?,
+        cluster.voter_count(),
+    );
+    (target as usize != voters).then(|| {
+        Finding::new(
+            Warning,
+            "size_differs",
+            format!("the cluster has {voters} voters, but its target size is {target}"),
+        )
+        .advise("see what the leader is waiting for")
+        .run("status")
+    })
+}
+
+pub(super) fn not_inspected(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let groups = group(cluster, |member| {
+        Some(member.facts.inspection_error.clone()).filter(|error| !error.is_empty())
+    });
+    let groups = Vec::from_iter(groups.map(|(reason, members)| format!("{members}: {reason}")));
+    let scope = if cluster.is_listed() {
+        ""
+    } else {
+        "only --endpoints were examined, and "
+    };
+    let message = format!(
+        "{scope}disks, links and DNS were not tested on {}",
+        groups.join("; on ")
+    );
+    (!groups.is_empty()).then(|| Finding::new(Warning, "not_inspected", message))
+}
+
+/// Whether this is only an endpoint, such as a load balancer or a removed member.
+fn is_stray(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> bool {
+    member.facts.member.is_none() && cluster.is_listed()
+}
+
+/// Lists the members by a property, unless they all agree.
+fn differences(
+    cluster: &ClusterState<'_>,
+    property: fn(&MemberState<'_>) -> Option<String>,
+) -> Option<String> {
+    let groups =
+        Vec::from_iter(group(cluster, property).map(|(value, members)| format!("{value} on {members}")));
+    (groups.len() > 1).then(|| groups.join("; "))
+}
+
+/// Returns each value of a property with the names of the running members that have it.
+fn group(
+    cluster: &ClusterState<'_>,
+    property: fn(&MemberState<'_>) -> Option<String>,
+) -> impl Iterator<Item = (String, String)> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for member in cluster.running() {
+        if let Some(value) = property(member) {
+            groups.entry(value).or_default().push(member);
+        }
+    }
+    groups.into_iter().map(|(value, members)| (value, names(members)))
+}

@@ -1,0 +1,55 @@
+//! Lists the rules in the order in which their findings are reported.
+
+mod backups;
+mod clients;
+mod members;
+mod network;
+mod quorum;
+mod storage;
+
+use crate::facts::{ClusterState, MemberState};
+use crate::finding::Finding;
+
+pub(crate) enum Rule {
+    Cluster(fn(&ClusterState<'_>) -> Option<Finding>),
+    /// Applied to each member.
+    Member(fn(&ClusterState<'_>, &MemberState<'_>) -> Option<Finding>),
+}
+
+/// A rule comes before those that report its symptoms. `docs/operating/doctor.md` lists every kind of finding.
+pub(crate) const RULES: &[Rule] = &[
+    Rule::Cluster(members::different_clusters),
+    Rule::Member(network::certificate_expiry),
+    Rule::Member(network::dns),
+    Rule::Member(network::isolated),
+    Rule::Member(storage::disk_stalled),
+    Rule::Cluster(quorum::no_quorum),
+    Rule::Member(storage::corruption),
+    Rule::Cluster(members::migration),
+    Rule::Member(members::empty_data_directory),
+    Rule::Member(storage::disk_full),
+    Rule::Member(storage::memory),
+    Rule::Cluster(storage::quota_reached),
+    Rule::Member(storage::unhealthy),
+    Rule::Cluster(storage::alarm),
+    Rule::Member(members::down),
+    Rule::Member(members::starting),
+    Rule::Member(network::broken_links),
+    Rule::Member(storage::slow_disk),
+    Rule::Member(network::slow_links),
+    Rule::Cluster(quorum::no_leader),
+    Rule::Member(network::clock_skew),
+    Rule::Cluster(clients::busiest_client),
+    Rule::Member(members::lagging),
+    Rule::Cluster(quorum::frequent_elections),
+    Rule::Cluster(quorum::tolerance),
+    Rule::Cluster(clients::prefix_quota),
+    Rule::Member(clients::slow_watcher),
+    Rule::Member(members::endpoint_unreachable),
+    Rule::Cluster(members::mixed_versions),
+    Rule::Cluster(members::size_differs),
+    Rule::Cluster(backups::failing),
+    Rule::Cluster(backups::age),
+    Rule::Cluster(backups::undo_reach),
+    Rule::Cluster(members::not_inspected),
+];

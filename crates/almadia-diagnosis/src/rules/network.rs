@@ -1,0 +1,163 @@
+//! Reports what keeps members apart: links, DNS, certificates and clocks.
+
+use almadia_proto::almadia_v1::LinkTest;
+
+use crate::facts::{ClusterState, MemberState, Presence, is_running, names};
+use crate::finding::Finding;
+use crate::finding::Severity::{Problem, Warning};
+use crate::metrics::samples;
+use crate::text::{ago, duration};
+use crate::thresholds::{CERTIFICATE_DAYS, CLOCK_SKEW_SECONDS, SLOW_ROUND_TRIP_MS};
+
+const ISOLATED: &str = "almadia_isolated";
+
+/// Describes what is wrong with a link, given its tests from one or both ends.
+type LinkCheck = fn(&[&LinkTest]) -> Option<String>;
+
+pub(super) fn certificate_expiry(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let expiries = samples(member.facts, "almadia_certificate_expiry_timestamp_seconds");
+    let first = expiries.min_by(|one, other| one.value.total_cmp(&other.value))?;
+    let (purpose, seconds) = (first.label(), first.value - cluster.now_seconds());
+    let ms = (seconds.abs() * 1000.0) as u64;
+    if seconds < 0.0 {
+        let predicate = format!("has a {purpose} certificate that expired {}", ago(ms));
+        let advice = "replace the file, which the member reloads by itself. Restart no member before that";
+        return Some(
+            member
+                .fault("certificate_expired", predicate)
+                .advise(advice)
+                .endangering_restart(),
+        );
+    }
+    (seconds < CERTIFICATE_DAYS * 86_400.0).then(|| {
+        member
+            .finding(
+                Warning,
+                "certificate_expiring",
+                format!("has a {purpose} certificate that expires in {}", duration(ms)),
+            )
+            .advise("check the process that renews it, or replace the file")
+    })
+}
+
+pub(super) fn dns(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let mut failures = member.facts.host.as_ref()?.lookup_failures.iter();
+    // Kubernetes withdraws the name of a stopped pod.
+    let failure = failures.find(|failure| cluster.running().any(|peer| peer.id == failure.peer_id))?;
+    Some(
+        member
+            .fault(
+                "dns",
+                format!("cannot resolve {} in DNS: {}", failure.host, failure.error),
+            )
+            .advise("repair the name server or the record. Restart no member before that")
+            .endangering_restart(),
+    )
+}
+
+pub(super) fn isolated(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    member.is_set(ISOLATED).then(|| {
+        member
+            .fault("isolated", "is isolated from peers by fault injection")
+            .advise("reconnect it")
+            .run("fault heal")
+    })
+}
+
+pub(super) fn broken_links(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let error: LinkCheck = |tests| Some(tests.iter().find(|test| !test.error.is_empty())?.error.clone());
+    let is_left_out = member.has_leader() == Some(false)
+        && cluster.has_leader()
+        && !member.is_set(ISOLATED)
+        && member.health_problem().is_none();
+    let finding = blame_links(cluster, member, error, "cut_off", "is cut off from").or_else(|| {
+        is_left_out.then(|| member.fault("cut_off", "is cut off: it has no leader, but others have one"))
+    })?;
+    let advice = match finding.message.contains("certificate") {
+        true => "check the peer certificates and CAs at both ends",
+        false => {
+            "check that the peer ports are reachable in both directions: firewalls, routes and network policies"
+        }
+    };
+    Some(finding.advise(advice))
+}
+
+pub(super) fn slow_links(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let delay: LinkCheck = |tests| {
+        let ms = tests.iter().map(|test| test.round_trip_ms).min()?;
+        (ms > SLOW_ROUND_TRIP_MS).then(|| format!("a round trip takes {ms} ms"))
+    };
+    let finding = blame_links(cluster, member, delay, "slow_link", "has a slow link to")?;
+    Some(finding.advise(
+        "check the network and the CPU load at both ends, unless the members are this far apart by design",
+    ))
+}
+
+pub(super) fn clock_skew(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let leader = cluster.leader()?;
+    let skews = Vec::from_iter(samples(leader.facts, "almadia_peer_clock_skew_seconds"));
+    let is_leader_wrong = skews.len() > 1 && skews.iter().all(|skew| skew.value.abs() > CLOCK_SKEW_SECONDS);
+    let id = format!("{:x}", member.id);
+    let (seconds, reference) = match is_leader_wrong {
+        true if member.id == leader.id => (-skews[0].value, "its peers"),
+        true => return None,
+        false => (
+            skews.iter().find(|skew| skew.label() == id)?.value,
+            leader.name.as_str(),
+        ),
+    };
+    let direction = if seconds > 0.0 { "ahead of" } else { "behind" };
+    (seconds.abs() > CLOCK_SKEW_SECONDS).then(|| {
+        member
+            .finding(Problem, "clock_skew", format!("has a clock that is {:.1} s {direction} {reference}", seconds.abs()))
+            .advise("repair time synchronization on its machine (chronyc tracking, timedatectl); it needs no restart")
+    })
+}
+
+/// Reports each bad link once, at the end that has more of them, or else at the end that has no leader.
+fn blame_links(
+    cluster: &ClusterState<'_>,
+    member: &MemberState<'_>,
+    check: LinkCheck,
+    kind: &'static str,
+    verb: &str,
+) -> Option<Finding> {
+    let suspicion = |end: &MemberState<'_>| {
+        (
+            bad_links(cluster, end, check).len(),
+            !end.is_working(),
+            is_running(end.facts),
+            end.id,
+        )
+    };
+    let mut links = bad_links(cluster, member, check);
+    links.retain(|(peer, _)| suspicion(peer) < suspicion(member));
+    let (peer, evidence) = links.first()?;
+    let finding = member.fault(
+        kind,
+        format!(
+            "{verb} {}: {evidence}",
+            names(links.iter().map(|(peer, _)| *peer))
+        ),
+    );
+    // With a single bad link, either end may be at fault.
+    Some(if links.len() == 1 {
+        finding.impairing(peer)
+    } else {
+        finding
+    })
+}
+
+/// Omits the links that another finding explains.
+fn bad_links<'a>(
+    cluster: &'a ClusterState<'a>,
+    member: &MemberState<'_>,
+    check: LinkCheck,
+) -> Vec<(&'a MemberState<'a>, String)> {
+    let should_connect = |end: &MemberState<'_>| end.presence == Presence::Running && !end.is_set(ISOLATED);
+    let links = cluster.members().filter_map(|peer| {
+        let tests = Vec::from_iter(member.link_to(peer).into_iter().chain(peer.link_to(member)));
+        Some((peer, check(&tests)?)).filter(|_| should_connect(member) && should_connect(peer))
+    });
+    links.collect()
+}

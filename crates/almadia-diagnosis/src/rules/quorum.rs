@@ -1,0 +1,103 @@
+//! Reports a lost quorum, elections, and how many failures the cluster can still bear.
+
+use std::collections::BTreeMap;
+
+use crate::facts::{ClusterState, Presence, names};
+use crate::finding::Finding;
+use crate::finding::Severity::{Note, Problem};
+use crate::thresholds::{ELECTION_COUNT, ELECTION_WINDOW_MINUTES};
+
+pub(super) fn no_quorum(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let (quorum, voter_count, is_listed) = (cluster.quorum(), cluster.voter_count(), cluster.is_listed());
+    let voters = cluster.members().filter(|member| member.votes || !is_listed);
+    let (running, missing): (Vec<_>, Vec<_>) = voters.partition(|voter| voter.presence == Presence::Running);
+    let is_lost = match is_listed {
+        true => voter_count < quorum + missing.len(),
+        false => running.len() < quorum && !cluster.has_leader(),
+    };
+    if !is_lost || voter_count == 0 {
+        return None;
+    }
+    let evidence = match missing.is_empty() {
+        true => format!("the only known members are {}", names(running)),
+        false => format!("these are missing: {}", names(missing)),
+    };
+    let message = format!(
+        "the cluster has no quorum, so writes fail: it needs {quorum} of {voter_count} voters, and {evidence}"
+    );
+    Some(Finding::new(Problem, "no_quorum", message).advise(
+        "start the missing members with their data, or repair the network to them. Do not remove members or empty data \
+         directories; if the data of a majority is lost, follow the manual's disaster recovery",
+    ))
+}
+
+pub(super) fn no_leader(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let leaderless = Vec::from_iter(
+        cluster
+            .members()
+            .filter(|member| member.has_leader() == Some(false)),
+    );
+    (!leaderless.is_empty() && !cluster.has_leader() && no_quorum(cluster).is_none()).then(|| {
+        let message = format!(
+            "the cluster has no leader, so writes fail, although these members run: {}",
+            names(leaderless)
+        );
+        Finding::new(Problem, "no_leader", message).advise(
+            "an election takes a few seconds; if this lasts, check the peer ports and the members' logs",
+        )
+    })
+}
+
+/// Counts like the alert: the highest number of leader changes that one member has seen.
+pub(super) fn frequent_elections(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let seen = cluster.members().map(|member| {
+        let leaders = member
+            .facts
+            .events
+            .iter()
+            .rev()
+            .filter_map(|event| match event.kind.as_str() {
+                "leader" => Some((event.term, (event.age_ms, member.id))),
+                "follows" => Some((event.term, (event.age_ms, event.peer_id))),
+                _ => None,
+            });
+        // The first leader that a member learns of is no change.
+        let changes = BTreeMap::from_iter(leaders).into_values().skip(1);
+        Vec::from_iter(changes.filter(|(age_ms, _)| *age_ms <= ELECTION_WINDOW_MINUTES * 60_000))
+    });
+    let changes = seen
+        .max_by_key(Vec::len)
+        .filter(|changes| changes.len() >= ELECTION_COUNT)?;
+    let latest = &changes[changes.len() - ELECTION_COUNT..];
+    let message = format!(
+        "the leader has changed {} times in {ELECTION_WINDOW_MINUTES} minutes, most recently to {}",
+        changes.len(),
+        names(
+            latest
+                .iter()
+                .filter_map(|(_, id)| cluster.members().find(|member| member.id == *id))
+        )
+    );
+    Some(Finding::new(Problem, "frequent_elections", message).advise(
+        "unless you restarted members or moved the leader, read the cause in the log messages 'lost leader' and \
+         'leadership transfer starting', and look for CPU throttling and paused machines",
+    ))
+}
+
+/// A cluster of one or two voters never tolerates a failure, which is no incident.
+pub(super) fn tolerance(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let (working, voters) = (cluster.working_voter_count()?, cluster.voter_count());
+    Some(match working.checked_sub(cluster.quorum())? {
+        0 if working < voters => Finding::new(
+            Problem,
+            "no_failure_tolerance",
+            "the cluster loses its quorum if one more voter stops",
+        )
+        .advise("restart, repair or replace the failed voters first"),
+        count => Finding::new(
+            Note,
+            "failure_tolerance",
+            format!("failure tolerance: {count}, with {working} of {voters} voters working"),
+        ),
+    })
+}

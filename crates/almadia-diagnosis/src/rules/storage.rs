@@ -1,0 +1,219 @@
+//! Reports slow, full and corrupt disks, and exhausted memory.
+
+use almadia_metrics::format_size;
+
+use crate::facts::{ClusterState, MemberState};
+use crate::finding::Finding;
+use crate::finding::Severity::{Problem, Warning};
+use crate::metrics::samples;
+use crate::thresholds::{INDEX_SHARE, SLOW_SYNC_MS, SLOW_SYNC_WAIT_MS, STALLED_SYNC_MS};
+
+const LARGEST_PREFIXES: &str = "du --depth 3";
+
+pub(super) fn disk_stalled(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let pending = member
+        .facts
+        .host
+        .as_ref()
+        .filter(|host| host.is_sync_pending)
+        .and_then(|host| host.sync_ms);
+    let ms = unsynced_ms(member).max(pending.unwrap_or(0));
+    let is_stalled = member.health_problem() == Some("disk_stalled") || ms > STALLED_SYNC_MS;
+    (is_stalled && disk_full(cluster, member).is_none()).then(|| {
+        member
+            .fault("disk_stalled", format!("has a stalled disk: a sync has been pending for {ms} ms"))
+            .advise("check the device (dmesg, iostat -x) and the volume's attachment; the member then recovers by itself")
+    })
+}
+
+pub(super) fn slow_disk(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let health = member.facts.health.as_ref();
+    let waited_ms = health.map_or(unsynced_ms(member), |health| health.sync_latency_ms);
+    let waited = format!("a recent write waited {waited_ms} ms for its WAL sync");
+    let test = member
+        .facts
+        .host
+        .as_ref()
+        .and_then(|host| Some((host.sync_ms?, host.is_sync_pending)));
+    let (severity, evidence) = match test {
+        // `status` has no test, and shows a stall in its table.
+        Some(_) if disk_stalled(cluster, member).is_some() => return None,
+        Some((ms, true)) => (Problem, format!("a test sync has been pending for {ms} ms")),
+        Some((ms, _)) if ms > SLOW_SYNC_MS => (Problem, format!("a test sync takes {ms} ms")),
+        _ if waited_ms < SLOW_SYNC_WAIT_MS => return None,
+        Some((ms, _)) => (
+            Warning,
+            format!("{waited}, although a test sync now takes {ms} ms"),
+        ),
+        None => (Problem, waited),
+    };
+    Some(member.finding(severity, "slow_disk", format!("has a slow disk: {evidence}")).impairing(member).advise(
+        "look for other writers, an IOPS limit or a failing device (iostat -x, dmesg) before you stop another member, \
+         because clients wait as long whenever the quorum needs this one",
+    ))
+}
+
+pub(super) fn disk_full(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let is_full = is_gate_closed(member, "disk")
+        || member
+            .facts
+            .health
+            .as_ref()
+            .is_some_and(|health| health.low_on_space)
+        || matches!(
+            member.health_problem(),
+            Some("disk_full" | "data_volume_full" | "low_on_space")
+        );
+    is_full.then(|| {
+        let evidence = sizes(member, &[
+            ("free", "almadia_disk_free_bytes"),
+            ("volume", "almadia_disk_bytes"),
+            ("data files", "almadia_data_files_bytes"),
+            ("WAL", "almadia_wal_bytes"),
+            ("free for the WAL", "almadia_wal_disk_free_bytes"),
+        ]);
+        member
+            .fault("disk_full", format!("has a full or nearly full disk{evidence}"))
+            .advise("enlarge the volume, or delete unrelated files from it, but never the member's own. If the data fills it, \
+                     find the largest prefixes, delete keys and compact")
+            .run(LARGEST_PREFIXES)
+    })
+}
+
+pub(super) fn memory(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let (index, budget) = ("almadia_store_index_bytes", "almadia_memory_budget_bytes");
+    let evidence = sizes(
+        member,
+        &[
+            ("index", index),
+            ("budget", budget),
+            ("process", "process_resident_memory_bytes"),
+        ],
+    );
+    let finding = if is_gate_closed(member, "memory")
+        || member
+            .facts
+            .health
+            .as_ref()
+            .is_some_and(|health| health.low_on_memory)
+    {
+        member.fault("memory_full", format!("is low on memory{evidence}"))
+    } else if member.metric(index)? > INDEX_SHARE * member.metric(budget).filter(|bytes| *bytes > 0.0)? {
+        member.finding(
+            Warning,
+            "memory_filling_up",
+            format!("will soon be low on memory{evidence}"),
+        )
+    } else {
+        return None;
+    };
+    let advice = "raise --memory-budget-bytes and the container's limit, or find the largest prefixes, delete keys and compact";
+    Some(finding.advise(advice).run(LARGEST_PREFIXES))
+}
+
+pub(super) fn quota_reached(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let member = cluster.members().find(|member| is_gate_closed(member, "quota"))?;
+    let evidence = sizes(
+        member,
+        &[
+            ("live data", "almadia_live_bytes"),
+            ("quota", "etcd_server_quota_backend_bytes"),
+        ],
+    );
+    Some(
+        Finding::new(
+            Problem,
+            "quota_reached",
+            format!("the storage quota is reached, so puts are rejected{evidence}"),
+        )
+        .advise("raise --quota-backend-bytes on all members, or find the largest prefixes and delete keys")
+        .run(LARGEST_PREFIXES),
+    )
+}
+
+pub(super) fn corruption(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    if member.is_set("almadia_diverged") {
+        let finding = member.fault(
+            "diverged",
+            "has data that differs from the majority's, and rejects clients",
+        );
+        return Some(
+            finding.advise("wait until it has repaired itself, and check its disk and memory (dmesg, SMART)"),
+        );
+    }
+    member.is_set("almadia_store_damaged").then(|| {
+        member
+            .fault("segment_damaged", "has a corrupt block in a data file, which no peer has repaired")
+            .advise("check the disk, and replace the member. If it is the only member, do not restart it, but restore a backup")
+    })
+}
+
+/// Reports the health problems that have no rule of their own.
+pub(super) fn unhealthy(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let problem = member.health_problem()?;
+    let description = member
+        .facts
+        .health
+        .as_ref()
+        .map_or(problem, |health| &health.description);
+    (!["disk_stalled", "low_on_memory"].contains(&problem) && disk_full(cluster, member).is_none()).then(
+        || {
+            member
+                .fault("unhealthy", format!("is unhealthy: {description}"))
+                .advise(
+                    "check the disk of --data-dir for I/O errors, a read-only mount or a throughput limit",
+                )
+        },
+    )
+}
+
+/// Reports an alarm that does not clear by itself.
+pub(super) fn alarm(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let is_automatic = |member: &MemberState<'_>| {
+        member.health_problem().is_some()
+            || member.is_set("almadia_diverged")
+            || samples(member.facts, "almadia_gate_closed").any(|gate| gate.value > 0.0)
+    };
+    let members = cluster.members().filter(|member| !is_automatic(member));
+    let alarms = members.flat_map(|member| samples(member.facts, "etcd_debugging_server_alarms"));
+    let kind = alarms
+        .filter(|alarm| alarm.value > 0.0)
+        .map(|alarm| alarm.label())
+        .min()?;
+    let finding = Finding::new(
+        Problem,
+        "alarm",
+        format!("the alarm {kind} is active, so writes are rejected"),
+    );
+    Some(match kind {
+        "NOSPACE" => finding
+            .advise("clear it when there is enough space")
+            .run("alarm disarm"),
+        _ => finding
+            .advise("stop the clients, save a snapshot from each member, and compare them")
+            .run("hashkv --cluster"),
+    })
+}
+
+fn unsynced_ms(member: &MemberState<'_>) -> u64 {
+    let metric = member.metric("almadia_wal_unsynced_age_seconds").unwrap_or(0.0);
+    member
+        .facts
+        .health
+        .as_ref()
+        .map_or((metric * 1000.0) as u64, |health| health.unsynced_age_ms)
+}
+
+fn is_gate_closed(member: &MemberState<'_>, reason: &str) -> bool {
+    member.is_set(&format!("almadia_gate_closed{{reason=\"{reason}\"}}"))
+}
+
+/// Formats the known ones of these metrics as evidence.
+fn sizes(member: &MemberState<'_>, metrics: &[(&str, &str)]) -> String {
+    let size =
+        |(label, name): &(&str, &str)| Some(format!("{label} {}", format_size(member.metric(name)? as i64)));
+    match Vec::from_iter(metrics.iter().filter_map(size)).join(", ") {
+        text if text.is_empty() => text,
+        text => format!(": {text}"),
+    }
+}

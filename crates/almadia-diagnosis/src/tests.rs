@@ -1,0 +1,338 @@
+//! Tests the rules on a cluster of three members, and compares them with the documentation.
+
+use almadia_proto::almadia_v1::{
+    Activity, ClusterFacts, ClusterMember, ClusterResponse, HostFacts, LinkTest, LookupFailure, MemberEvent,
+    MemberFacts, MemberHealthResponse, TopResponse,
+};
+use almadia_proto::etcdserverpb::Member;
+use almadia_proto::message;
+
+use crate::thresholds::*;
+use crate::{Severity, can_stop, failure_tolerance, findings, metric_samples};
+
+const ALERTS: &str = include_str!("../../../deploy/monitoring/almadia.rules.yaml");
+const RUNBOOKS: &str = include_str!("../../../docs/operating/runbooks.md");
+const MANUAL: &str = include_str!("../../../docs/operating/doctor.md");
+const IDS: [u64; 3] = [0xa, 0xb, 0xc];
+
+/// Members a, b and c at second 1,000,000. The leader is a.
+fn healthy() -> ClusterFacts {
+    let member = |id: u64| {
+        let peers = IDS.into_iter().filter(|peer| *peer != id);
+        message!(MemberFacts {
+            endpoint: format!("{id:x}:1"),
+            member: Some(Member {
+                id,
+                name: format!("{id:x}"),
+                peer_ur_ls: vec![format!("http://{id:x}:2")],
+                ..Member::default()
+            }),
+            health: Some(MemberHealthResponse::default()),
+            host: Some(message!(HostFacts { sync_ms: Some(1) })),
+            links: peers.map(|peer_id| message!(LinkTest { peer_id })).collect(),
+            metrics: metric_samples(&format!(
+                "etcd_server_has_leader 1\netcd_server_is_leader {}\nalmadia_build_info{{version=\"1\"}} 1",
+                u8::from(id == 0xa)
+            )),
+        })
+    };
+    message!(ClusterFacts {
+        time_ms: 1_000_000_000,
+        members: IDS.map(member).into(),
+        leader_view: Some(view("VVV"))
+    })
+}
+
+/// `V` is a voter and `L` a learner. Unreachable members are in lower case.
+fn view(members: &str) -> ClusterResponse {
+    let member = |(letter, member_id): (char, u64)| ClusterMember {
+        member_id,
+        votes: "Vv".contains(letter),
+        heard: letter.is_uppercase(),
+        ..ClusterMember::default()
+    };
+    ClusterResponse {
+        members: members.chars().zip(0xa..).map(member).collect(),
+        ..ClusterResponse::default()
+    }
+}
+
+/// Makes a member silent before the leader has noticed.
+fn stop(facts: &mut ClusterFacts, at: usize, peer_error: &str) {
+    facts.members[at] = message!(MemberFacts {
+        member: facts.members[at].member.take()
+    });
+    let links = facts.members.iter_mut().flat_map(|member| &mut member.links);
+    links
+        .filter(|link| link.peer_id == IDS[at])
+        .for_each(|link| link.error = peer_error.to_owned());
+}
+
+fn host(facts: &mut ClusterFacts, at: usize) -> &mut HostFacts {
+    facts.members[at].host.as_mut().unwrap()
+}
+
+/// Expects the findings as `kind:member`, with `?` after a warning, and the members that may be stopped.
+#[track_caller]
+fn check(facts: &ClusterFacts, expected: &str, stoppable: &str) {
+    let found = findings(facts);
+    let urgent = found
+        .iter()
+        .filter(|finding| finding.severity != Severity::Note)
+        .map(|finding| {
+            assert!(MANUAL.contains(&format!("`{}`", finding.kind)), "{finding:?}");
+            let member = finding
+                .member
+                .as_ref()
+                .map_or_else(String::new, |name| format!(":{name}"));
+            format!(
+                "{}{member}{}",
+                finding.kind,
+                if finding.severity == Severity::Warning {
+                    "?"
+                } else {
+                    ""
+                }
+            )
+        });
+    assert_eq!(Vec::from_iter(urgent).join(" "), expected);
+    let allowed = ["a", "b", "c"]
+        .into_iter()
+        .filter(|name| can_stop(facts, &found, name).unwrap().is_safe);
+    assert_eq!(String::from_iter(allowed), stoppable, "{expected}");
+}
+
+#[test]
+#[rustfmt::skip] // One case a line.
+fn metrics_of_the_leader_reveal_problems() {
+    for (metrics, expected, stoppable) in [
+        ("", "", "abc"),
+        ("almadia_recovered 0", "", "a"),
+        ("almadia_isolated 1", "isolated:a", "a"),
+        ("almadia_diverged 1", "diverged:a", "a"),
+        ("almadia_store_damaged 1", "segment_damaged:a", "a"),
+        ("almadia_gate_closed{reason='disk'} 1;etcd_debugging_server_alarms{alarm_type='NOSPACE'} 1", "disk_full:a", "a"),
+        ("etcd_debugging_server_alarms{server_id='a',alarm_type='NOSPACE'} 1", "alarm", "abc"),
+        ("almadia_gate_closed{reason='memory'} 1", "memory_full:a", "a"),
+        ("almadia_gate_closed{reason='quota'} 1", "quota_reached", "abc"),
+        ("almadia_store_index_bytes 76;almadia_memory_budget_bytes 100", "memory_filling_up:a?", "abc"),
+        ("almadia_store_index_bytes 76;almadia_memory_budget_bytes 0", "", "abc"),
+        ("almadia_peer_lag_entries{To='b'} 5001;almadia_peer_lag_entries{To='c'} 5000", "follower_lagging:b", "b"),
+        ("almadia_peer_clock_skew_seconds{To='b'} 1;almadia_peer_clock_skew_seconds{To='c'} -2", "clock_skew:c", "abc"),
+        ("almadia_peer_clock_skew_seconds{To='b'} 2;almadia_peer_clock_skew_seconds{To='c'} 2", "clock_skew:a", "abc"),
+        ("almadia_certificate_expiry_timestamp_seconds{purpose='peer'} 999999", "certificate_expired:a", ""),
+        ("almadia_certificate_expiry_timestamp_seconds{purpose='peer'} 2000000", "certificate_expiring:a?", "abc"),
+        ("almadia_quota_limit_keys{prefix='a b='} 10;almadia_quota_used_keys{prefix='a b='} 8", "prefix_quota?", "abc"),
+        ("almadia_last_backup_timestamp_seconds 0;process_start_time_seconds 1", "backup_old?", "abc"),
+        ("almadia_last_backup_timestamp_seconds 0;process_start_time_seconds 990000", "", "abc"),
+        ("almadia_build_info{version='2'} 1", "mixed_versions?", "abc"),
+        ("almadia_cluster_wished_size 5", "size_differs?", "abc"),
+        ("almadia_watcher_lag_revisions 5000", "slow_watcher:a?", "abc"),
+    ] {
+        let mut facts = healthy();
+        facts.members[0].metrics.splice(..0, metrics.replace('\'', "\"").split(';').map(str::to_owned));
+        check(&facts, expected, stoppable);
+    }
+}
+
+#[test]
+fn test_sync_decides_whether_a_disk_is_slow_now() {
+    for (test_ms, is_pending, waited_ms, expected, stoppable) in [
+        (Some(100), false, 199, "", "abc"),
+        (Some(101), false, 0, "slow_disk:c", "c"),
+        (Some(1), false, 200, "slow_disk:c?", "c"),
+        (None, false, 200, "slow_disk:c", "c"),
+        (Some(30_001), true, 0, "disk_stalled:c", "c"),
+    ] {
+        let mut facts = healthy();
+        *host(&mut facts, 2) = message!(HostFacts {
+            sync_ms: test_ms,
+            is_sync_pending: is_pending
+        });
+        facts.members[2].health.as_mut().unwrap().sync_latency_ms = waited_ms;
+        check(&facts, expected, stoppable);
+    }
+}
+
+#[test]
+fn bad_links_are_blamed_on_their_common_end() {
+    let mut facts = healthy();
+    facts.members[0]
+        .links
+        .iter_mut()
+        .for_each(|link| link.round_trip_ms = 51);
+    check(&facts, "", "abc");
+    facts.members[1].links[0].round_trip_ms = 51;
+    check(&facts, "slow_link:b", "ab");
+    facts.members[2].links[0].round_trip_ms = 51;
+    check(&facts, "slow_link:a", "a");
+    facts.members[1].links[1].error = "refused".to_owned();
+    check(&facts, "cut_off:c slow_link:a", "");
+}
+
+#[test]
+fn stopped_member_explains_its_links_and_its_name() {
+    let mut facts = healthy();
+    host(&mut facts, 0)
+        .lookup_failures
+        .push(message!(LookupFailure { peer_id: 0xc }));
+    check(&facts, "dns:a", "");
+    stop(&mut facts, 2, "refused");
+    check(&facts, "member_down:c no_failure_tolerance", "c");
+    stop(&mut facts, 1, "refused");
+    check(&facts, "no_quorum member_down:b member_down:c", "");
+}
+
+#[test]
+fn quorum_never_relies_on_a_member_that_did_not_report() {
+    let mut facts = healthy();
+    facts.members[2].inspection_error = "an earlier release".to_owned();
+    check(&facts, "not_inspected?", "abc");
+    facts.members[2].inspection_error = "timed out waiting for a response".to_owned();
+    check(&facts, "not_inspected?", "c");
+    stop(&mut facts, 2, "");
+    facts.members[2].error = "no route".to_owned();
+    check(&facts, "endpoint_unreachable:c?", "c");
+    assert!(can_stop(&facts, &[], "x").unwrap_err().ends_with("a, b, c"));
+}
+
+#[test]
+fn tolerance_counts_reachable_voters() {
+    for (members, tolerance, problem_count) in [
+        ("", None, 0),
+        ("Vl", Some(0), 0),
+        ("VVV", Some(1), 0),
+        ("VVvL", Some(0), 1),
+        ("VVVv", Some(0), 1),
+        ("VVVVv", Some(1), 0),
+        ("Vvv", None, 0),
+    ] {
+        let mut found = findings(&message!(ClusterFacts {
+            leader_view: Some(view(members))
+        }));
+        found.retain(|finding| finding.severity == Severity::Problem);
+        assert_eq!(
+            (failure_tolerance(&view(members)), found.len()),
+            (tolerance, problem_count),
+            "{members}"
+        );
+    }
+}
+
+#[test]
+fn remedy_for_lost_data_depends_on_cluster_and_quotes_names() {
+    let mut facts = healthy();
+    stop(&mut facts, 2, "c does not belong to a cluster yet");
+    facts.members[2].member.as_mut().unwrap().name = "$(c)\x1b".to_owned();
+    let first = findings(&facts).remove(0);
+    assert_eq!(first.message, r"$(c)\u{1b} has an empty data directory");
+    assert_eq!(
+        first.commands,
+        [
+            "almadia member remove c",
+            r"almadia member add $'$(c)\x1b' --peer-urls http://c:2"
+        ]
+    );
+    facts.leader_view.as_mut().unwrap().unattended = true;
+    assert!(
+        findings(&facts)[0]
+            .advice
+            .ends_with("wait for the cluster to replace the member")
+    );
+    facts.leader_view = None;
+    facts.members.iter_mut().for_each(|member| member.metrics.clear());
+    assert!(findings(&facts)[0].advice.ends_with("needs a quorum"));
+}
+
+#[test]
+fn first_and_old_elections_do_not_count() {
+    for (count, age_ms, expected) in [(4, 0, ""), (5, 0, "frequent_elections"), (5, 900_001, "")] {
+        let mut facts = healthy();
+        facts.members[1].events = Vec::from_iter((0..count).map(|term| {
+            message!(MemberEvent {
+                term,
+                age_ms,
+                kind: "follows".to_owned()
+            })
+        }));
+        check(&facts, expected, "abc");
+    }
+}
+
+#[test]
+fn accepted_load_is_summed_over_members() {
+    let mut facts = healthy();
+    for (rejected, expected) in [(1000, ""), (0, "heavy_client?")] {
+        let row = |name: &'static str, writes| {
+            message!(Activity {
+                name: name.into(),
+                writes,
+                rejected
+            })
+        };
+        for member in &mut facts.members {
+            member.activity = Some(message!(TopResponse {
+                interval_ms: 5000,
+                clients: vec![row("h", 2000), row("h:1", 1000)],
+                prefixes: vec![row("/a/", 2000), row("/a/b c/", 1900), row("/a/b c/d/", 1000)],
+            }));
+        }
+        check(&facts, expected, "abc");
+    }
+    assert_eq!(
+        findings(&facts)[0].commands,
+        ["almadia quota set '/a/b c/' --writes-per-second 100"]
+    );
+    facts.members[0]
+        .metrics
+        .push("almadia_proposals_queued 2500".to_owned());
+    check(&facts, "overload", "abc");
+}
+
+#[test]
+#[rustfmt::skip] // One alert a line.
+fn thresholds_agree_with_alerts_and_runbooks() {
+    let seconds = |ms: u64| ms as f64 / 1000.0;
+    for (alert, condition, prose) in [
+        ("SlowDisk", format!("> {}\n", seconds(SLOW_SYNC_MS)), format!("{SLOW_SYNC_MS} ms")),
+        ("DiskStalled", format!("> {}\n", seconds(STALLED_SYNC_MS)), format!("{} s", seconds(STALLED_SYNC_MS))),
+        ("SlowQuorum", format!("> {}\n", seconds(SLOW_ROUND_TRIP_MS)), format!("{SLOW_ROUND_TRIP_MS} ms")),
+        ("ClockSkew", format!("> {CLOCK_SKEW_SECONDS}\n"), format!("{CLOCK_SKEW_SECONDS} s")),
+        ("FollowerLagging", format!("> {LAG_ENTRIES}\n"), format!("{LAG_ENTRIES} entries")),
+        ("FrequentElections", format!("[{ELECTION_WINDOW_MINUTES}m])) >= {ELECTION_COUNT}\n"), format!("{ELECTION_COUNT} times within {ELECTION_WINDOW_MINUTES} minutes")),
+        ("MemoryFillingUp", format!("> {INDEX_SHARE}\n"), format!("{} %", INDEX_SHARE * 100.0)),
+        ("PrefixQuotaNearlyFull", format!(">= {PREFIX_QUOTA_SHARE})"), format!("{} %", PREFIX_QUOTA_SHARE * 100.0)),
+        ("BackupOld", format!("> {BACKUP_AGE_SECONDS})"), format!("{} hours", BACKUP_AGE_SECONDS / 3600.0)),
+        ("CertificateExpiring", format!("< {CERTIFICATE_DAYS} * 86400\n"), format!("{CERTIFICATE_DAYS} days")),
+    ] {
+        let section = |text: &'static str, start| text.split(start).find(|part| part.starts_with(&format!("Almadia{alert}\n"))).unwrap();
+        let row = MANUAL.lines().find(|line| line.contains(&format!("#almadia{})", alert.to_lowercase()))).unwrap();
+        assert!(section(ALERTS, "- alert: ").contains(&condition), "{alert}: {condition}");
+        for text in [section(RUNBOOKS, "## "), row] {
+            assert!(text.contains(&format!(" {prose}")), "{prose} is not in: {text}");
+        }
+    }
+}
+
+/// A misspelled or renamed metric would silently disable its rule.
+#[test]
+fn rules_read_only_exported_metrics() {
+    let exported = include_str!("../../../docs/operating/metric-names.txt");
+    let sources = [
+        include_str!("can_stop.rs"),
+        include_str!("facts.rs"),
+        include_str!("rules/backups.rs"),
+        include_str!("rules/clients.rs"),
+        include_str!("rules/members.rs"),
+        include_str!("rules/network.rs"),
+        include_str!("rules/storage.rs"),
+    ];
+    let literals = sources.iter().flat_map(|source| source.split(['"', '{']));
+    for name in literals.filter(|text| {
+        ["almadia_", "etcd_", "process_"]
+            .iter()
+            .any(|start| text.starts_with(start))
+    }) {
+        assert!(exported.contains(name), "{name}");
+    }
+}

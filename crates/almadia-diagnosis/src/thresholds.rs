@@ -1,0 +1,24 @@
+//! Defines the limits of the rules. Tests compare them with the alerts and runbooks.
+
+pub(crate) const SLOW_SYNC_MS: u64 = 100;
+/// A write can wait for two syncs.
+pub(crate) const SLOW_SYNC_WAIT_MS: u64 = 2 * SLOW_SYNC_MS;
+pub(crate) const STALLED_SYNC_MS: u64 = 30_000;
+pub(crate) const SLOW_ROUND_TRIP_MS: u64 = 50;
+pub(crate) const CLOCK_SKEW_SECONDS: f64 = 1.0;
+pub(crate) const LAG_ENTRIES: f64 = 5000.0;
+pub(crate) const ELECTION_COUNT: usize = 4;
+pub(crate) const ELECTION_WINDOW_MINUTES: u64 = 15;
+pub(crate) const INDEX_SHARE: f64 = 0.75;
+pub(crate) const PREFIX_QUOTA_SHARE: f64 = 0.8;
+pub(crate) const BACKUP_AGE_SECONDS: f64 = 36.0 * 3600.0;
+pub(crate) const CERTIFICATE_DAYS: f64 = 14.0;
+
+// No alert covers the following.
+
+/// Half of the proposal queue.
+pub(crate) const QUEUED_PROPOSALS: f64 = 2500.0;
+pub(crate) const HEAVY_WRITES_PER_SECOND: f64 = 1000.0;
+pub(crate) const HEAVY_BYTES_PER_SECOND: f64 = 10.0 * 1024.0 * 1024.0;
+/// The metric is accurate to 1000 revisions.
+pub(crate) const WATCHER_LAG_REVISIONS: f64 = 5000.0;

@@ -1,0 +1,174 @@
+//! Collects the facts and the activity of this member, and exchanges them with peers.
+//!
+//! A peer needs no permit: it has authorized its own caller, and holds all data anyway.
+
+use super::{RootPermit, ServiceContext};
+use crate::backend::{Backend, ClusterMember, EventKind};
+use crate::proto::almadia_v1 as pb;
+use almadia_member::overview::MemberInspector;
+use almadia_proto::message;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use prost::Message;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout};
+
+/// A link fails its test if a new connection has no response after this time.
+const LINK_TEST_MAX: Duration = Duration::from_secs(2);
+
+/// Number of the busiest prefixes, keys and clients for each measure.
+const ACTIVITY_ROWS: usize = 10;
+
+/// What members ask each other. The numbers are part of the peer protocol.
+#[derive(Clone, Copy)]
+pub(crate) enum MemberQuery {
+    /// An encoded `MemberFacts`.
+    Diagnosis = 1,
+    /// An encoded `TopResponse`.
+    Activity = 2,
+    /// The console's samples of the last hour, as JSON.
+    LastHour = 3,
+}
+
+impl<B: Backend> ServiceContext<B> {
+    /// Responds to the queries of peers from now on, on the current runtime.
+    pub(crate) fn serve_peer_queries(self: &Arc<Self>) {
+        let (Some(inspector), Ok(runtime)) = (self.backend.unchecked.inspector(), Handle::try_current())
+        else {
+            return;
+        };
+        let shared = Arc::downgrade(self);
+        inspector.set_query_handler(Box::new(move |encoded| {
+            let mut known = [
+                MemberQuery::Diagnosis,
+                MemberQuery::Activity,
+                MemberQuery::LastHour,
+            ]
+            .into_iter();
+            let (query, shared) = (known.find(|query| encoded[..] == [*query as u8]), shared.clone());
+            let task = runtime.spawn(async move { shared.upgrade()?.respond_to_query(query?).await });
+            Box::pin(async { task.await.ok()? })
+        }));
+    }
+
+    /// Returns each member with its response, this member first. A peer that is unreachable, late or of an earlier
+    /// release has none.
+    pub(crate) async fn query_members(
+        &self,
+        _: &RootPermit,
+        query: MemberQuery,
+        asks_peers: bool,
+    ) -> Vec<(ClusterMember, Option<Bytes>)> {
+        let (own, mut members) = (
+            self.backend.identity().member,
+            self.backend.unchecked.status().members,
+        );
+        members.retain(|member| asks_peers || member.id == own);
+        members.sort_by_key(|member| (member.id != own, member.info.name.clone()));
+        let limit = match query {
+            MemberQuery::Diagnosis => LINK_TEST_MAX + Duration::from_secs(1),
+            _ => Duration::from_millis(1500),
+        };
+        let responses = members.into_iter().map(|member| async move {
+            let response = match self.backend.unchecked.inspector() {
+                _ if member.id == own => self.respond_to_query(query).await,
+                Some(inspector) => timeout(limit, inspector.query(&member, vec![query as u8].into()))
+                    .await
+                    .ok()
+                    .flatten(),
+                None => None,
+            };
+            (member, response)
+        });
+        join_all(responses).await
+    }
+
+    async fn respond_to_query(&self, query: MemberQuery) -> Option<Bytes> {
+        Some(match query {
+            MemberQuery::Diagnosis => self.encoded_facts().await,
+            MemberQuery::Activity => self.activity().await?.encode_to_vec().into(),
+            MemberQuery::LastHour => self.last_hour.json().into(),
+        })
+    }
+
+    /// Runs one inspection at a time. Callers that arrive meanwhile share its result.
+    async fn encoded_facts(&self) -> Bytes {
+        let asked_at = Instant::now();
+        let mut last = self.last_inspection.lock().await;
+        if let Some((_, facts)) = last.as_ref().filter(|(ended_at, _)| *ended_at > asked_at) {
+            return facts.clone();
+        }
+        let mut facts = match self.backend.unchecked.inspector() {
+            Some(inspector) => self.run_tests(&inspector).await,
+            None => pb::MemberFacts::default(),
+        };
+        facts.activity = self.activity().await;
+        facts.health = Some(self.backend.unguarded_health_response());
+        facts.continuous_backups = (Arc::strong_count(&self.continuous_backups) - 1) as u32;
+        facts.metrics = almadia_diagnosis::metric_samples(&crate::http::metrics::collect(self).into_text());
+        last.insert((Instant::now(), facts.encode_to_vec().into()))
+            .1
+            .clone()
+    }
+
+    async fn run_tests(&self, inspector: &MemberInspector) -> pb::MemberFacts {
+        let status = self.backend.unchecked.status();
+        let mut peers = status.members;
+        peers.retain(|peer| peer.id != status.member && (peer.votes || status.is_leader));
+        let links = join_all(peers.iter().map(|peer| test_link(inspector, peer)));
+        let (links, host) = tokio::join!(links, inspector.host(peers.clone()));
+        let events = inspector.events().into_iter().map(|event| {
+            message!(pb::MemberEvent {
+                age_ms: event.age_ms,
+                kind: event_kind(event.kind).to_owned(),
+                term: event.term,
+                peer_id: event.subject,
+                details: event.words,
+            })
+        });
+        message!(pb::MemberFacts {
+            links,
+            host: host.and_then(|host| pb::HostFacts::decode(host).ok()),
+            events: events.collect(),
+        })
+    }
+
+    async fn activity(&self) -> Option<pb::TopResponse> {
+        self.recent.top(ACTIVITY_ROWS).await
+    }
+}
+
+async fn test_link(inspector: &MemberInspector, peer: &ClusterMember) -> pb::LinkTest {
+    let peer_id = peer.id.get();
+    match inspector.test_link(peer, LINK_TEST_MAX).await {
+        Ok(time) => message!(pb::LinkTest {
+            peer_id,
+            round_trip_ms: time.as_millis() as u64
+        }),
+        Err(error) => message!(pb::LinkTest { peer_id, error }),
+    }
+}
+
+/// Returns the name of an [`EventKind`].
+pub(crate) fn event_kind(number: i32) -> &'static str {
+    match EventKind::try_from(number).unwrap_or(EventKind::Unknown) {
+        EventKind::Unknown => "unknown",
+        EventKind::Started => "started",
+        EventKind::Learner => "learner",
+        EventKind::Follower => "follower",
+        EventKind::Candidate => "candidate",
+        EventKind::Leader => "leader",
+        EventKind::Term => "term",
+        EventKind::Follows => "follows",
+        EventKind::Leaderless => "leaderless",
+        EventKind::Membership => "membership",
+        EventKind::SnapshotSent => "snapshot-sent",
+        EventKind::SnapshotInstalled => "snapshot-installed",
+        EventKind::Differs => "differs",
+        EventKind::SetRight => "set-right",
+        EventKind::Isolated => "isolated",
+        EventKind::Healed => "healed",
+    }
+}

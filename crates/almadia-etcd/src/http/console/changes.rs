@@ -1,0 +1,66 @@
+//! Serves `/console/changes`: the latest revisions or deletions of all keys, without values.
+
+use super::history::{below, with_provenance};
+use super::parameter;
+use super::scan::{BackwardSearch, SEARCH_TIME_MAX, off_request_path};
+use crate::auth::base64;
+use crate::backend::Backend;
+use crate::context::{Caller, ServiceContext};
+use almadia_command::Revision;
+use almadia_member::access::Freshness;
+use almadia_store::{Change, RequiredPermission};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use tonic::Status;
+
+/// Maximum number of revisions per page.
+const PAGE_MAX: usize = 15;
+
+/// Longer keys are truncated.
+const KEY_BYTES_MAX: usize = 1024;
+
+/// Returns the revisions before the parameter `below`; with `deleted=true`, only those that deleted keys.
+pub(super) async fn json<B: Backend>(
+    shared: &ServiceContext<B>,
+    caller: &Caller,
+    query: &str,
+) -> Result<String, Status> {
+    let search = BackwardSearch {
+        key: Bytes::new(),
+        only_deletions: parameter(query, "deleted") == Some("true"),
+        below: below(query)?.unwrap_or(Revision(i64::MAX)),
+        revisions_max: PAGE_MAX,
+        time_max: SEARCH_TIME_MAX,
+    };
+    off_request_path(
+        shared,
+        caller,
+        Freshness::CurrentAuth,
+        RequiredPermission::Root,
+        move |view| {
+            let (found, below) = search.run(view, summary)?;
+            let changes = found.into_iter().map(|mut found| {
+                found.first["count"] = found.count.into();
+                found.first["is_cut"] = found.is_cut.into();
+                found.first
+            });
+            Ok(json!({ "changes": Value::from_iter(changes), "below": below.map(Revision::get) }))
+        },
+    )
+    .await
+}
+
+fn summary(
+    Change {
+        record, provenance, ..
+    }: Change,
+) -> Value {
+    let key = record.key();
+    let change = json!({
+        "revision": record.mod_revision().get(),
+        "key": base64::encode_url(&key[..key.len().min(KEY_BYTES_MAX)]),
+        "deleted": record.is_tombstone(),
+        "version": record.version(),
+    });
+    with_provenance(change, &provenance)
+}

@@ -1,0 +1,94 @@
+//! Samples this member's load all the time, and serves `/console/hour` for all members.
+//!
+//! The samples are only in memory. They carry their age, so the members' clocks need not agree.
+
+use super::frame::{self, READS, WRITES};
+use super::latency::quantiles;
+use crate::backend::Backend;
+use crate::context::{MemberQuery, RootPermit, ServiceContext};
+use serde_json::{Value, json};
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// One hour. The oldest sample is dropped at the limit.
+const SAMPLES_MAX: usize = 720;
+
+/// The reads and writes of an interval, their 99th percentiles, and the longest recent wait for a sync, in microseconds.
+type LoadSample = [Option<u64>; 5];
+
+/// The samples of this member, oldest first.
+#[derive(Default)]
+pub(crate) struct LastHour(Mutex<VecDeque<(Instant, LoadSample)>>);
+
+impl LastHour {
+    /// Encodes each sample as `[age_ms, [values]]`.
+    pub(crate) fn json(&self) -> String {
+        let samples = self.samples().clone().into_iter();
+        Value::from_iter(samples.map(|(at, values)| json!([at.elapsed().as_millis() as u64, values])))
+            .to_string()
+    }
+
+    fn push(&self, sample: LoadSample) {
+        let mut samples = self.samples();
+        if samples.len() == SAMPLES_MAX {
+            samples.pop_front();
+        }
+        samples.push_back((Instant::now(), sample));
+    }
+
+    fn samples(&self) -> MutexGuard<'_, VecDeque<(Instant, LoadSample)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Takes samples until it is dropped.
+pub(crate) async fn record<B: Backend>(shared: &ServiceContext<B>) {
+    let read = || {
+        (
+            [&READS[..], &WRITES[..]].map(|paths| frame::handled(shared, paths)),
+            shared.metrics.latency(),
+        )
+    };
+    let mut before = read();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let now = read();
+        let count = |kind: usize| now.0[kind].checked_sub(before.0[kind]);
+        let p99 = |kind: usize| quantiles(&before.1[kind], &now.1[kind]).map(|found| found.p99_us as u64);
+        let sync_us = shared.backend.health().sync_latency.as_micros() as u64;
+        shared
+            .last_hour
+            .push([count(0), count(1), p99(0), p99(1), Some(sync_us)]);
+        before = now;
+    }
+}
+
+pub(super) async fn json<B: Backend>(shared: &ServiceContext<B>, root: &RootPermit) -> String {
+    let now_ms = crate::auth::now_ms();
+    let responses = shared.query_members(root, MemberQuery::LastHour, true).await;
+    let members = responses.into_iter().map(|(member, response)| {
+        let samples = response
+            .and_then(|response| serde_json::from_slice::<Vec<(u64, Vec<Option<u64>>)>>(&response).ok());
+        json!({ "name": member.info.name, "samples": samples })
+    });
+    json!({ "now_ms": now_ms, "interval_ms": INTERVAL.as_millis() as u64, "members": Value::from_iter(members) }).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn keeps_one_hour() {
+        let hour = LastHour::default();
+        for number in 0..1000 {
+            hour.push([Some(number); 5]);
+            tokio::time::advance(INTERVAL).await;
+        }
+        assert!(hour.json().starts_with("[[3600000,[280,"));
+    }
+}

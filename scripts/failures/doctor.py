@@ -1,0 +1,105 @@
+"""Runs `almadia doctor` and its advice as an operator would, and measures what it says."""
+
+import json
+import os
+import subprocess
+import sys
+import time
+from typing import Any
+
+from clients import NEVER, seconds_until
+from scenario import EVENTUALLY, Measurement, errors, seconds
+from testbed import Testbed
+
+from lib.member import Member
+from lib.outcome import fail
+
+# The kind of a finding, and the member that its message must name.
+Cause = tuple[str, Member | None]
+WAIT_SECONDS = 90
+
+
+class Doctor:
+    def __init__(self, bed: Testbed, *options: str) -> None:
+        self.bed, self.options, self.endpoints = bed, list(options), bed.cluster.endpoints
+        self.findings: list[Any] = []
+
+    def almadia(self, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
+        command = [self.bed.binary, "--endpoints", self.endpoints, *self.options, *words]
+        done = subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=120)
+        if check and done.returncode:
+            fail(f"almadia {words[0]} exited with code {done.returncode}: {done.stderr}")
+        return done
+
+    def is_healthy(self, *words: str) -> bool:
+        """Runs the command once, and keeps its findings."""
+        done = self.almadia("doctor", "-o", "json", *words, check=False)
+        self.findings = json.loads(done.stdout or fail(done.stderr))["findings"]
+        if done.returncode != any(finding["severity"] == "problem" for finding in self.findings):
+            fail(f"exit code {done.returncode} contradicts {self.findings}")
+        return done.returncode == 0
+
+    def kinds(self) -> list[str]:
+        return [finding["kind"] for finding in self.findings]
+
+    def names(self, *causes: Cause) -> Measurement:
+        """Measures the time from now until a run has ended that lists these causes before all other findings."""
+
+        def matches(finding: Any, kind: str, member: Member | None) -> bool:
+            # Without a login, members have only their addresses.
+            labels = [member.name, member.url.partition("//")[2]] if member else [""]
+            subject = finding["member"] or finding["message"]
+            return finding["kind"] == kind and any(label in subject for label in labels)
+
+        def are_first() -> bool:
+            self.is_healthy()
+            return all(any(matches(finding, *cause) for finding in self.findings[: len(causes)]) for cause in causes)
+
+        took = seconds_until(are_first, WAIT_SECONDS)
+        self.print_findings(None if took == NEVER else len(causes))
+        # The short form must pass on a machine of any speed.
+        goal = 10 if self.bed.scale >= 1 else EVENTUALLY
+        return seconds(f"names {' and '.join(dict.fromkeys(kind for kind, _ in causes))}", took, goal)
+
+    def follow_advice(self) -> None:
+        """Pastes the commands of the first finding into a shell."""
+        for command in self.findings[0]["commands"] or fail(f"no command in {self.findings[0]}"):
+            script = f'almadia() {{ "$0" "$@"; }}; {command}'
+            # A slow machine needs a longer timeout.
+            env = os.environ | {"ALMADIA_TIMEOUT": "60s"}
+            done = subprocess.run(["bash", "-c", script, self.bed.binary], capture_output=True, text=True, env=env)
+            if done.returncode:
+                fail(f"{command}: {done.stderr}")
+
+    def ends(self) -> Measurement:
+        """Waits until there is no problem, and the first finding is gone. Past elections cannot be repaired."""
+        kind = self.kinds()[0]
+        took = seconds_until(
+            lambda: self.is_healthy("--ignore=frequent_elections") and kind not in self.kinds(), WAIT_SECONDS
+        )
+        if took == NEVER:
+            self.print_findings()
+        return seconds(f"{kind} ends", took)
+
+    def allows_only(self, *stoppable: Member) -> Measurement:
+        """A refusal may be temporary, but a wrong permission is always an error."""
+
+        def code(member: Member) -> int:
+            return self.almadia("doctor", "--can-stop", member.name, check=False).returncode
+
+        wrong = sum(code(member) != 1 for member in self.bed.cluster if member not in stoppable)
+        wrong += seconds_until(lambda: not any(map(code, stoppable)), WAIT_SECONDS) == NEVER
+        return errors("wrong verdicts of --can-stop", wrong)
+
+    def false_alarms(self, run_count: int) -> int:
+        count = 0
+        for _ in range(run_count):
+            if not self.is_healthy() or self.findings[0]["severity"] != "note":
+                count += 1
+                self.print_findings(1)
+            time.sleep(0.1)
+        return count
+
+    def print_findings(self, count: int | None = None) -> None:
+        for finding in self.findings[:count]:
+            print(f"  {finding['severity']}: {finding['message']}", file=sys.stderr)
