@@ -57,13 +57,23 @@ class Witness:
         with Cluster([MemberSpec(flags=[f"--witness={self.url}"], env=self.env)] * 2) as pair:
             pair.start()
             yield pair
-            if any(SECRET in member.log.read_text() for member in pair):
-                fail("a member has logged a password")
+            check_secrecy(pair)
 
 
 def run(*command: str, env: Mapping[str, str] | None = None) -> subprocess.CompletedProcess[str]:
     variables = {**os.environ, **(env or {})}
     return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=60, check=False)
+
+
+def check_secrecy(pair: Cluster) -> None:
+    path = pair.root / "bundle.json"
+    run(ALMADIA, "doctor", f"--bundle={path}", "--endpoints", pair.endpoints, "--timeout=30s")
+    content = path.read_bytes()
+    if b"witness=" not in content:
+        retryable("no member has reported its settings in time")
+    content += b"".join(member.log.read_bytes() for member in pair)
+    if SECRET.encode() in content or b"PRIVATE KEY" in content:
+        fail("the support bundle or a log contains a secret")
 
 
 def description(member: Member) -> str:
@@ -131,7 +141,8 @@ def etcd(root: Path) -> None:
         witness.check("self-test", 0, "passed")
         witness.with_url("/site", "/other").check("another prefix", 1, "permission denied")
         witness.with_env(ALMADIA_WITNESS_CACERT=str(Certificates(root, set()).ca)).check("wrong CA", 1, "certificate")
-        witness.with_env(ALMADIA_WITNESS_USER="", ALMADIA_WITNESS_PASSWORD_FILE="").check("no user", 1, "user")
+        anonymous = witness.with_env(ALMADIA_WITNESS_USER="", ALMADIA_WITNESS_PASSWORD_FILE="")
+        anonymous.check("no user", 1, "--witness-user")
         with witness.pair() as pair:
             wait_for_state(pair, "protected")
             # This invalidates the members' tokens too.

@@ -80,7 +80,7 @@ pub(crate) fn add(report: &mut Report, facts: &ClusterFacts) {
             .text
             .extend(format!("warning: {}\n", line(finding)).bytes());
     }
-    report.json["failure_tolerance"] = json!(facts.leader_view.as_ref().and_then(failure_tolerance));
+    report.json["failure_tolerance"] = json!(failure_tolerance(facts));
     report.json["warnings"] = findings
         .iter()
         .map(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use almadia_identity::NOT_YET;
-use almadia_proto::almadia_v1::ClusterResponse;
+use almadia_proto::almadia_v1::ClusterFacts;
 use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{Member, StatusRequest, StatusResponse};
 use serde_json::{Value, json};
@@ -97,11 +97,10 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
         Err(error) => return Err(error),
     };
     let answer = PrintableResponse::Statuses(statuses.iter().filter_map(EndpointResponse::shown).collect());
-    let mut report =
-        render(&statuses, &members, told.as_ref(), status_table::terminal_width()).answering(answer);
+    let facts = diagnosis::gather(cluster, &statuses, &members, told, cluster.timeout()).await;
+    let mut report = render(&statuses, &members, &facts, status_table::terminal_width()).answering(answer);
     let complaints = statuses.iter().filter_map(|status| status.complaint("status"));
     report.complaints.extend(complaints);
-    let facts = diagnosis::gather(cluster, &statuses, &members, told, cluster.timeout()).await;
     status_health::add(&mut report, &facts);
     super::retention::add_reach(&mut report, cluster, answered.clone()).await;
     slow::add(&mut report, cluster, answered).await;
@@ -176,7 +175,7 @@ pub async fn ask_as(
 fn render(
     statuses: &[MemberStatus],
     members: &[Member],
-    told: Option<&ClusterResponse>,
+    facts: &ClusterFacts,
     width: Option<usize>,
 ) -> Report {
     let header = [
@@ -206,7 +205,8 @@ fn render(
         .map(|status| status_json(status, members, newest))
         .collect();
     let mut text = status_table::fitted(header.into(), rows, width);
-    text.push_str(&told.map(status_cluster::text).unwrap_or_default());
+    let told = facts.leader_view.as_ref();
+    text.extend(told.map(|told| status_cluster::text(told, almadia_diagnosis::failure_tolerance(facts))));
     let cluster = status_cluster::json(told);
     let mut report = Report::new(text, json!({ "members": json, "cluster": cluster }));
     if statuses.iter().any(|status| status.answer.is_err()) {
@@ -361,7 +361,7 @@ mod tests {
             name: "almadia-0".to_owned(),
             ..Member::default()
         }];
-        let report = render(&statuses, &members, None, None);
+        let report = render(&statuses, &members, &ClusterFacts::default(), None);
         let expected = "\
 ENDPOINT  NAME       ORDINAL  ID  VERSION  ROLE    TERM  COMMITTED  APPLIED  LAG  REVISION  SIZE      IN USE  ERRORS
 h:1       almadia-0  0        a   3.5.30   leader  3     12         11       1    9         24.0 KiB  100 B

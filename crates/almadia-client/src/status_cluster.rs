@@ -1,6 +1,5 @@
 //! Adds the cluster's size and the leader's current activity to `almadia status`.
 
-use almadia_diagnosis::failure_tolerance;
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::{ClusterMember, ClusterRequest, ClusterResponse};
 use serde_json::{Value, json};
@@ -23,7 +22,7 @@ pub async fn ask(cluster: &Cluster) -> Option<ClusterResponse> {
 }
 
 /// Formats the cluster summary that is printed below the member table.
-pub fn text(told: &ClusterResponse) -> String {
+pub fn text(told: &ClusterResponse, failure_tolerance: Option<usize>) -> String {
     let mut text = "\n".to_owned();
     if let Some((size, voters)) = sizes(told) {
         // Writing to a string never fails.
@@ -45,7 +44,7 @@ pub fn text(told: &ClusterResponse) -> String {
     {
         let _ = writeln!(text, "  {}", trouble(member));
     }
-    if let Some(count) = failure_tolerance(told) {
+    if let Some(count) = failure_tolerance {
         let _ = writeln!(text, "failure tolerance: {count}");
     }
     if !told.doing.is_empty() {
@@ -138,7 +137,7 @@ members: 3, voters: 2; target size: 3
 in progress: waiting: almadia-2 is catching up
 recent event: almadia-2 joined
 ";
-        assert_eq!(text(&told), expected);
+        assert_eq!(text(&told, None), expected);
         let json = json(Some(&told));
         assert_eq!(
             (&json["size"], &json["voters"], &json["wished_size"]),
@@ -155,7 +154,7 @@ recent event: almadia-2 joined
             ..ClusterResponse::default()
         };
         assert_eq!(
-            text(&told),
+            text(&told, None),
             "\nin progress: waiting for a leader\nrecent event: the cluster was formed by almadia-0\n"
         );
         assert_eq!(json(Some(&told))["size"], Value::Null);

@@ -81,12 +81,18 @@ fn judge(
             && member.metric("almadia_recovered") != Some(0.0)
             && !impaired.contains(&&member.id)
     });
-    let need = format!(
-        "the quorum needs {} of {} voters",
-        cluster.quorum(),
-        cluster.voter_count()
-    );
-    if healthy.len() >= cluster.quorum() {
+    let need = if cluster.is_protected() {
+        "with its witness, the pair needs 1 of 2 voters".to_owned()
+    } else if cluster.has_sole_voter() {
+        "the degraded pair needs the member that has taken over".to_owned()
+    } else {
+        format!(
+            "the quorum needs {} of {} voters",
+            cluster.quorum(),
+            cluster.voter_count()
+        )
+    };
+    if healthy.len() >= cluster.survivors_needed() {
         Ok(format!("{need}, and these are healthy: {}", names(healthy)))
     } else if unhealthy.is_empty() {
         Err(need)

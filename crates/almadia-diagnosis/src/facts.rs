@@ -41,10 +41,14 @@ pub(crate) enum Presence {
 }
 
 /// Returns how many more voters can fail without a loss of the quorum, or `None` if there is no quorum.
-pub fn failure_tolerance(view: &ClusterResponse) -> Option<usize> {
-    let voters = view.members.iter().filter(|member| member.votes);
-    let quorum = quorum_of(voters.clone().count());
-    voters.filter(|voter| voter.heard).count().checked_sub(quorum)
+pub fn failure_tolerance(facts: &ClusterFacts) -> Option<usize> {
+    let cluster = ClusterState::new(facts);
+    let voters = cluster
+        .leader_view()?
+        .members
+        .iter()
+        .filter(|member| member.votes && member.heard);
+    voters.count().checked_sub(cluster.survivors_needed())
 }
 
 /// Returns whether a started member has provided any of these facts.

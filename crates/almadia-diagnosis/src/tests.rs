@@ -98,8 +98,54 @@ fn check(facts: &ClusterFacts, expected: &str, stoppable: &str) {
     assert_eq!(Vec::from_iter(urgent).join(" "), expected);
     let allowed = ["a", "b", "c"]
         .into_iter()
+        .take(facts.members.len())
         .filter(|name| can_stop(facts, &found, name).unwrap().is_safe);
     assert_eq!(String::from_iter(allowed), stoppable, "{expected}");
+}
+
+/// Members a and b in these states of their witness, or down.
+fn pair(states: [&str; 2], leader_view: &str) -> ClusterFacts {
+    let mut facts = healthy();
+    facts.members.truncate(2);
+    facts.leader_view = Some(view(leader_view));
+    for (at, state) in states.into_iter().enumerate() {
+        let member = &mut facts.members[at];
+        member.health.as_mut().unwrap().witness_state = state.to_owned();
+        member
+            .metrics
+            .push(format!("almadia_witness_state{{state=\"{state}\"}} 1"));
+        if leader_view.is_empty() || state == "waiting" {
+            member.metrics[0] = "etcd_server_has_leader 0".to_owned();
+        }
+        if state == "down" {
+            stop(&mut facts, at, "refused");
+        }
+    }
+    facts
+}
+
+#[test]
+#[rustfmt::skip] // One case a line.
+fn witness_decides_what_a_pair_tolerates() {
+    for (states, leader_view, expected, stoppable, tolerance) in [
+        (["", ""], "VV", "", "", Some(0)),
+        (["protected", "protected"], "VV", "", "ab", Some(1)),
+        (["protected", "no_failover"], "VV", "witness_no_failover", "", Some(0)),
+        (["degraded", "down"], "Vl", "member_down:b witness_degraded", "b", Some(0)),
+        (["degraded", "degraded"], "VL", "witness_degraded", "b", Some(0)),
+        (["degraded", "waiting"], "Vl", "witness_waiting:b witness_degraded", "b", Some(0)),
+        (["down", "waiting"], "", "witness_waiting:b member_down:a", "", None),
+        (["down", "no_failover"], "", "no_quorum member_down:a witness_no_failover", "", None),
+    ] {
+        let mut facts = pair(states, leader_view);
+        check(&facts, expected, stoppable);
+        assert_eq!(failure_tolerance(&facts), tolerance, "{states:?}");
+        let names_loss = findings(&facts).iter().any(|finding| finding.advice.contains("every write since"));
+        assert_eq!(names_loss, leader_view.is_empty(), "{states:?}");
+        // Without a login, there are only metrics.
+        facts.members.iter_mut().for_each(|member| member.health = None);
+        check(&facts, expected, stoppable);
+    }
 }
 
 #[test]
@@ -207,12 +253,13 @@ fn tolerance_counts_reachable_voters() {
         ("VVVVv", Some(1), 0),
         ("Vvv", None, 0),
     ] {
-        let mut found = findings(&message!(ClusterFacts {
+        let facts = message!(ClusterFacts {
             leader_view: Some(view(members))
-        }));
+        });
+        let mut found = findings(&facts);
         found.retain(|finding| finding.severity == Severity::Problem);
         assert_eq!(
-            (failure_tolerance(&view(members)), found.len()),
+            (failure_tolerance(&facts), found.len()),
             (tolerance, problem_count),
             "{members}"
         );

@@ -102,7 +102,10 @@ impl EtcdBackend {
         }
         match error.into_cause() {
             cause if cause.ends_with("permission denied") => {
-                format!("{cause}; grant the user readwrite on the prefix {}/", self.prefix)
+                format!(
+                    "{cause}; the user of --witness-user or --witness-cert needs readwrite on the prefix {}/",
+                    self.prefix
+                )
             }
             cause => ADVICE
                 .iter()

@@ -169,7 +169,7 @@ pub(super) fn size_differs(cluster: &ClusterState<'_>) -> Option<Finding> {
         cluster.leader()?.metric("almadia_cluster_wished_size")?,
         cluster.voter_count(),
     );
-    (target as usize != voters).then(|| {
+    (target as usize != voters && !cluster.has_sole_voter()).then(|| {
         Finding::new(
             Warning,
             "size_differs",

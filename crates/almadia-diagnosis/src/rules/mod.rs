@@ -6,6 +6,7 @@ mod members;
 mod network;
 mod quorum;
 mod storage;
+mod witness;
 
 use crate::facts::{ClusterState, MemberState};
 use crate::finding::Finding;
@@ -23,6 +24,7 @@ pub(crate) const RULES: &[Rule] = &[
     Rule::Member(network::dns),
     Rule::Member(network::isolated),
     Rule::Member(storage::disk_stalled),
+    Rule::Cluster(witness::waiting),
     Rule::Cluster(quorum::no_quorum),
     Rule::Member(storage::corruption),
     Rule::Cluster(members::migration),
@@ -42,6 +44,9 @@ pub(crate) const RULES: &[Rule] = &[
     Rule::Cluster(clients::busiest_client),
     Rule::Member(members::lagging),
     Rule::Cluster(quorum::frequent_elections),
+    Rule::Cluster(witness::degraded),
+    Rule::Cluster(witness::no_failover),
+    Rule::Cluster(witness::summary),
     Rule::Cluster(quorum::tolerance),
     Rule::Cluster(clients::prefix_quota),
     Rule::Member(clients::slow_watcher),

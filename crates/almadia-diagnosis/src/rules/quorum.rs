@@ -15,7 +15,7 @@ pub(super) fn no_quorum(cluster: &ClusterState<'_>) -> Option<Finding> {
         true => voter_count < quorum + missing.len(),
         false => running.len() < quorum && !cluster.has_leader(),
     };
-    if !is_lost || voter_count == 0 {
+    if !is_lost || voter_count == 0 || cluster.has_sole_voter() {
         return None;
     }
     let evidence = match missing.is_empty() {
@@ -37,7 +37,8 @@ pub(super) fn no_leader(cluster: &ClusterState<'_>) -> Option<Finding> {
             .members()
             .filter(|member| member.has_leader() == Some(false)),
     );
-    (!leaderless.is_empty() && !cluster.has_leader() && no_quorum(cluster).is_none()).then(|| {
+    let is_explained = no_quorum(cluster).is_some() || super::witness::waiting(cluster).is_some();
+    (!leaderless.is_empty() && !cluster.has_leader() && !is_explained).then(|| {
         let message = format!(
             "the cluster has no leader, so writes fail, although these members run: {}",
             names(leaderless)
@@ -84,10 +85,10 @@ pub(super) fn frequent_elections(cluster: &ClusterState<'_>) -> Option<Finding> 
     ))
 }
 
-/// A cluster of one or two voters never tolerates a failure, which is no incident.
+/// Without a witness, a cluster of one or two voters never tolerates a failure, which is no incident.
 pub(super) fn tolerance(cluster: &ClusterState<'_>) -> Option<Finding> {
     let (working, voters) = (cluster.working_voter_count()?, cluster.voter_count());
-    Some(match working.checked_sub(cluster.quorum())? {
+    Some(match working.checked_sub(cluster.survivors_needed())? {
         0 if working < voters => Finding::new(
             Problem,
             "no_failure_tolerance",

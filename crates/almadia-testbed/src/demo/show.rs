@@ -5,7 +5,7 @@
 use super::screen::DemoPrinter;
 use crate::client::MemberClient;
 use crate::local::LocalCluster;
-use crate::remote::{Leader, RemoteCluster, agreed_leader, same_revision};
+use crate::remote::{Leader, RemoteCluster, agreed_leader, claimed_leader, same_revision};
 use crate::writers::{WriteHistory, Writers};
 use almadia_proto::mvccpb::KeyValue;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -137,6 +137,12 @@ impl DemoRun {
 
     /// Waits for a leader in a term above the given one.
     async fn wait_for_leader(&mut self, above_term: u64) -> Result<Leader, String> {
+        // After a takeover, no majority of the members can confirm the leader.
+        let find_leader = if self.witness.is_some() {
+            claimed_leader
+        } else {
+            agreed_leader
+        };
         let (screen, cluster) = (&mut self.screen, &mut self.cluster);
         let found = self.members.wait_for(LEADER_LIMIT, |statuses| {
             let ended = (0..statuses.len()).find(|ordinal| cluster.exit_status(*ordinal).is_some());
@@ -144,7 +150,7 @@ impl DemoRun {
                 return Some(Err(format!("almadia-{ordinal} exited unexpectedly")));
             }
             screen.progress("waiting for a leader…");
-            agreed_leader(statuses)
+            find_leader(statuses)
                 .filter(|leader| leader.term > above_term)
                 .map(Ok)
         });
@@ -201,6 +207,10 @@ impl DemoRun {
         let prefix = WRITER_PREFIX.trim_end_matches('/');
         let writers = Writers::start(&self.urls, prefix, WRITERS).map_err(|error| error.to_string())?;
         tokio::time::sleep(BEFORE_KILL).await;
+        if self.witness.is_some() {
+            // Under this load, the leader of a slow machine may have become the sole voter.
+            self.wait_for_state(leader.ordinal, "protected").await?;
+        }
         let killed = Instant::now();
         self.cluster.kill(&[leader.ordinal]);
         let new_leader = self.wait_for_leader(leader.term).await?;

@@ -73,6 +73,14 @@ impl DemoRun {
 
     async fn show_state(&mut self, ordinal: usize, state: &str) -> Result<(), String> {
         self.screen.progress(format!("waiting for the state '{state}'…"));
+        let description = self.wait_for_state(ordinal, state).await?;
+        self.screen
+            .good(format!("almadia-{ordinal} reports: {description}"));
+        Ok(())
+    }
+
+    /// Returns the member's description of the state.
+    pub(super) async fn wait_for_state(&self, ordinal: usize, state: &str) -> Result<String, String> {
         let ask = || async {
             let mut client = MemberHealthClient::new(self.members.client(ordinal).await?.connection());
             let health = client.get(MemberHealthRequest::default()).await;
@@ -81,11 +89,8 @@ impl DemoRun {
                 health => Err(health.witness_description),
             }
         };
-        let description = retry(STATE_LIMIT, ask)
+        retry(STATE_LIMIT, ask)
             .await
-            .map_err(|last| format!("almadia-{ordinal} is not {state} after {STATE_LIMIT:?}: {last}"))?;
-        self.screen
-            .good(format!("almadia-{ordinal} reports: {description}"));
-        Ok(())
+            .map_err(|last| format!("almadia-{ordinal} is not {state} after {STATE_LIMIT:?}: {last}"))
     }
 }

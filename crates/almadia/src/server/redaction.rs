@@ -24,7 +24,7 @@ fn may_be_secret(setting: &Setting, text: &str) -> bool {
     // Nothing validates the value of an ignored setting.
     setting.treatment != SettingSupport::Used
         || setting.name.ends_with("token")
-        || ["group", "distributed-tracing-address"].contains(&setting.name)
+        || ["group", "distributed-tracing-address", "witness-user"].contains(&setting.name)
         // The credentials or the query of a URL.
         || text.contains(['@', '?', '#'])
         // A key or a password may have been given in place of its path.
@@ -41,6 +41,7 @@ mod tests {
         for (name, text, expected) in [
             ("initial-cluster-token", "t", true),
             ("auth-token", "jwt", true),
+            ("witness-user", "site", true),
             ("cors", "https://u:p@h", true),
             ("key-file", "-----BEGIN", true),
             ("key-file", "/dev/null", false),

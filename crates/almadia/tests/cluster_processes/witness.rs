@@ -35,6 +35,16 @@ async fn commands_report_each_state_and_the_awaited_member() {
     .await;
     prints(&pair, "status", &["witness: protected\n", "failure tolerance: 1"]).await;
 
+    for name in ["almadia-0", "almadia-1"] {
+        let line = format!("doctor --can-stop {name}");
+        prints(
+            &pair,
+            &line,
+            &["the pair needs 1 of 2 voters", "the pair is protected"],
+        )
+        .await;
+    }
+
     // Only a follower can be killed at any time: on a slow machine, the leader may have just taken over.
     let survivor = pair.leader_above(0).await.ordinal;
     let stale = 1 - survivor;

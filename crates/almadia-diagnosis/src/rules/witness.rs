@@ -1,0 +1,108 @@
+//! Reports whether a pair with a witness would survive the loss of a member.
+
+use crate::facts::{ClusterState, MemberState};
+use crate::finding::Finding;
+use crate::finding::Severity::{Note, Problem, Warning};
+use crate::metrics::samples;
+
+const DEGRADED: &str = "degraded";
+const WAITING: &str = "waiting";
+
+impl<'a> MemberState<'a> {
+    /// Returns the name of the witness's state, or `None` without `--witness`.
+    fn witness_state(&self) -> Option<&'a str> {
+        let mut metrics = samples(self.facts, "almadia_witness_state");
+        match &self.facts.health {
+            Some(health) => Some(health.witness_state.as_str()).filter(|state| !state.is_empty()),
+            None => metrics
+                .find(|sample| sample.value > 0.0)
+                .map(|sample| sample.label()),
+        }
+    }
+
+    /// Without a login there are only metrics, which have no description.
+    fn witness_description_or(&self, fallback: &'a str) -> &'a str {
+        self.facts
+            .health
+            .as_ref()
+            .map_or(fallback, |health| &health.witness_description)
+    }
+}
+
+impl<'a> ClusterState<'a> {
+    /// Returns the first member that reports this state of the witness.
+    fn reporting(&self, state: &str) -> Option<&MemberState<'a>> {
+        self.members()
+            .find(|member| member.witness_state() == Some(state))
+    }
+
+    /// Whether one member of a pair has taken over. The member list then still shows two voters.
+    pub(crate) fn has_sole_voter(&self) -> bool {
+        self.reporting(DEGRADED).or(self.reporting(WAITING)).is_some()
+    }
+
+    /// Returns how many voters must keep working: a quorum, or one that the witness lets take over.
+    pub(crate) fn survivors_needed(&self) -> usize {
+        if self.is_protected() { 1 } else { self.quorum() }
+    }
+
+    /// One report suffices, because it covers the peer too. A read replica has no say.
+    pub(crate) fn is_protected(&self) -> bool {
+        let mut states = self.members().filter_map(MemberState::witness_state);
+        self.reporting("protected").is_some() && states.all(|state| ["protected", "unused"].contains(&state))
+    }
+}
+
+pub(super) fn waiting(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let member = cluster.reporting(WAITING)?;
+    let description = member.witness_description_or("waiting for its peer, which may have newer writes");
+    Some(member.fault("witness_waiting", format!("is {description}")).advise(match cluster.has_leader() {
+        true => "repair the network between the two members; this one then catches up by itself",
+        false => "start that member with its data, or repair the network to it. Use --force-new-cluster on the waiting \
+                  member only if that data is gone for good: it loses every write since the takeover",
+    }))
+}
+
+pub(super) fn degraded(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let description = cluster
+        .reporting(DEGRADED)?
+        .witness_description_or("degraded: only the leader has the newest writes");
+    Some(Finding::new(Problem, "witness_degraded", format!("the pair is {description}")).advise(
+        "keep that member running, and start, reconnect or replace its peer, which regains its vote after catching up. \
+         Take a backup if that takes long",
+    ))
+}
+
+pub(super) fn no_failover(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let members = cluster
+        .members()
+        .filter(|member| member.witness_state() == Some("no_failover"));
+    let descriptions =
+        members.map(|member| member.witness_description_or("no failover: the members' logs have the reason"));
+    let mut reasons = Vec::from_iter(descriptions.map(|text| text.trim_start_matches("no failover: ")));
+    reasons.dedup();
+    let message = format!("the cluster has no failover: {}", reasons.join("; "));
+    (!reasons.is_empty()).then(|| Finding::new(Problem, "witness_no_failover", message).advise(match cluster.has_leader() {
+        true => "stop no member. Two voters need the same --witness, and 'almadia witness check' must pass on both machines",
+        false => "restore the other member or the witness. That member may have taken over, and --force-new-cluster \
+                  would then lose every write since the takeover",
+    }))
+}
+
+pub(super) fn summary(cluster: &ClusterState<'_>) -> Option<Finding> {
+    if cluster.is_protected() {
+        return Some(Finding::new(
+            Note,
+            "witness_protected",
+            "the pair is protected: the witness lets either member take over",
+        ));
+    }
+    let member = cluster
+        .reporting("unused")
+        .filter(|_| cluster.voter_count() > 2)?;
+    let message = format!("the witness is {}", member.witness_description_or("unused"));
+    Some(
+        Finding::new(Warning, "witness_unused", message)
+            .advise("remove --witness, unless the cluster will shrink to two voters"),
+    )
+}
