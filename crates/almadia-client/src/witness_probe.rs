@@ -1,4 +1,4 @@
-//! Finds out whether a member without a leader waits for a peer that has taken over.
+//! Finds out whether a leaderless member waits for a peer that has taken over.
 //!
 //! Its gRPC errors must be etcd's, and a login needs a leader, so only its readiness check has the reason.
 
@@ -16,7 +16,7 @@ const PROBE_MAX: Duration = Duration::from_millis(300);
 /// Maximum response size to read. The reason is a single line.
 const RESPONSE_BYTES_MAX: u64 = 4096;
 
-/// Appends to the member's error for whom it waits, if it does.
+/// Appends the awaited peer, if any, to a member's error.
 pub(crate) async fn explain(address: &Address, error: &mut String) {
     let probe = Box::pin(startup_probe::get(address, "/readyz/witness", RESPONSE_BYTES_MAX));
     if let Ok(Some(response)) = tokio::time::timeout(PROBE_MAX, probe).await

@@ -133,7 +133,7 @@ fn witness_decides_what_a_pair_tolerates() {
         (["protected", "no_failover"], "VV", "witness_no_failover", "", Some(0)),
         (["degraded", "down"], "Vl", "member_down:b witness_degraded", "b", Some(0)),
         (["degraded", "degraded"], "VL", "witness_degraded", "b", Some(0)),
-        (["degraded", "waiting"], "Vl", "witness_waiting:b witness_degraded", "b", Some(0)),
+        (["degraded", "waiting"], "Vl", "witness_waiting:b cut_off:b witness_degraded", "b", Some(0)),
         (["down", "waiting"], "", "witness_waiting:b member_down:a", "", None),
         (["down", "no_failover"], "", "no_quorum member_down:a witness_no_failover", "", None),
     ] {

@@ -128,7 +128,7 @@ async fn metrics_match_golden_list() {
 /// Scrapes a member of a self-managed cluster with peer TLS and a witness, once it exports the conditional metrics.
 async fn of_a_set() -> String {
     let (_witness, url) = crate::witness::start_witness().await;
-    let mut deployment = Deployment::of_set_with(1, 1, &["--witness", &url]);
+    let mut deployment = Deployment::of_set(1, 1);
     let peer_url = deployment.cluster.members()[0]
         .peer_url
         .replace("http://", "https://");
@@ -136,6 +136,7 @@ async fn of_a_set() -> String {
     // The last of several flags counts.
     command
         .args(["--peer-auto-tls", "--listen-peer-urls", &peer_url])
+        .args(["--witness", &url])
         .arg("--peer-pattern")
         .arg(format!("{}%d", peer_url.strip_suffix('0').unwrap()));
     deployment.cluster.start_as(0, command).unwrap();
