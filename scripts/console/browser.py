@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import re
+import shutil
 import statistics
 import subprocess
 import sys
@@ -141,7 +142,7 @@ def the_cluster_is_shown(page, cluster, leader, asked):
     wait("a link to each follower, and a quiet one between them", lambda: sorted(page.links().values()) == ["ok", "ok", "quiet"])
     wait("cells in every lane", lambda: page.run(
         "return [...document.querySelectorAll('.lane')].map((lane) => lane.querySelectorAll('.cell').length).filter((count) => count > 3).length") == 3)
-    wait("charts with lines", lambda: len(page.all(".chart:has(.line)")) == 5)
+    wait("charts with lines", lambda: len(page.all(".charts .chart:has(.line)")) == 5)
     assert "was elected leader" in page.text("#events"), "what happened before the page was opened is told too"
     return nodes[leader][1]
 
@@ -236,6 +237,7 @@ def the_leader_dies(page, cluster, leader, term):
     wait("the election in the list", lambda: page.all(f'#events li[data-kind="leader"][data-term="{newer[1]}"]'))
     wait("the term in the timeline", lambda: page.all(f'[data-term-line="{newer[1]}"]'))
     wait("a cut link", lambda: page.all('.link[data-state="cut"]'))
+    wait("the finding", lambda: page.text("#findings li:first-child[data-kind=member_down] p").startswith(leader))
     return newer
 
 
@@ -289,7 +291,7 @@ def choose_key(page: Page, key: str) -> None:
 
 def run_in_shell(cluster: Cluster, member: str, command: str) -> None:
     """Runs a command as the user would paste it, with the program under test as `almadia`."""
-    script = f'almadia() {{ "$PROGRAM" "$1" --endpoints "$URL" --yes "${{@:2}}"; }}; {command}'
+    script = f'almadia() {{ "$PROGRAM" --endpoints "$URL" --timeout 20s "$@"; }}; set -e; {command.replace(" undo ", " undo --yes ", 1)}'
     environment = {**os.environ, "PROGRAM": cluster.program, "URL": cluster.client[member]}
     subprocess.run(["bash", "-c", script], env=environment, cwd=cluster.directory, check=True, stdout=subprocess.DEVNULL, timeout=30)
 
@@ -321,11 +323,13 @@ def usage(page: Page, cluster: Cluster, asked: str) -> None:
         line = [cluster.program, "quota", "set", *quota, "--endpoints", cluster.client[asked]]
         subprocess.run(line, check=True, stdout=subprocess.DEVNULL, timeout=20)
     cluster.put(asked, "<b>/key", "value")
-    writer = Writer(cluster, asked)
+    other = next(name for name in cluster.names if name != asked)
+    writer = Writer(cluster, other)
     try:
         page.run("location.hash = 'usage'")
         wait("sizes", lambda: {"boats/", "<b>/"} <= {row[0] for row in rows(page, "du")})
         wait("the busy prefix first", lambda: rows(page, "top")[0][0] == "boats/")
+        assert other in rows(page, "top")[0][-1], "the clients of another member are shown"
         wait("both quotas, the fuller one first", lambda: [row[0] for row in rows(page, "quotas")] == ["/tree/", "<b>/"])
         assert page.text("#quotas td.error") == "77 of 90", rows(page, "quotas")
         assert not page.all("#view-usage b")
@@ -338,6 +342,73 @@ def usage(page: Page, cluster: Cluster, asked: str) -> None:
     wait("the folders of a prefix", lambda: rows(page, "du")[0][:2] == ["/tree/a/", "75"])
     page.all("#du button.row")[0].click()
     wait("the total of one folder", lambda: rows(page, "du")[-1][:2] == ["total", "75"])
+
+
+def stored_object(kind: str, name: str, value: str) -> str:
+    """A ConfigMap or a Secret in the API server's protobuf encoding. Every field must be shorter than 128 bytes."""
+    field = lambda number, content: chr(number << 3 | 2) + chr(len(content)) + content
+    body = field(1, field(1, name) + field(3, "shop")) + field(2, field(1, "mode") + field(2, value))
+    return "k8s\0" + field(1, field(1, "v1") + field(2, kind)) + field(2, body)
+
+
+def kubernetes_objects(page: Page, cluster: Cluster, asked: str) -> None:
+    step("a deleted Kubernetes object is found after a compaction, as YAML with diffs, and its command restores it")
+    key, secret = "/registry/configmaps/shop/web", "/registry/secrets/shop/db"
+    cluster.put(asked, "/registry/namespaces/shop", json.dumps({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}))
+    for number in range(12):
+        cluster.put(asked, key, stored_object("ConfigMap", "web", f"<b>{number}"))
+    cluster.post(asked, "kv/deleterange", key=text(key))
+    for value in ("planted-1", "planted-2"):
+        revision = cluster.put(asked, secret, stored_object("Secret", "db", value))["header"]["revision"]
+    cluster.post(asked, "kv/compaction", revision=revision)
+    page.run("location.hash = 'keys'")
+    wait("the latest change", lambda: rows(page, "changes")[0][:2] == [secret, "version 2"])
+    choose_key(page, secret)
+    assert "hidden, changed" in page.text(".diff .added"), page.text(".history")
+    assert not any(form in page.text("body") for form in ("plante", text("plante"), b"plante".hex()))
+    page.run("document.querySelector('#changes [data-key=deletions]').click()")
+    wait("the deletion", lambda: rows(page, "changes")[0][:2] == [key, "deleted"])
+    page.run("document.querySelector('#changes button.row').click()")
+    wait("a page of its history", lambda: page.text("#key-details > .mono") == key and page.all(".history .end button"))
+    assert "mode:" in page.text(".diff .removed") and "<b>11" in page.text(".diff .added"), page.text(".history")
+    page.run("document.querySelector('.history .undo').open = true")
+    page.shot("kubernetes")
+    page.shot("changes", "#changes-card")
+    page.run("document.querySelector('.history .end button').click()")
+    wait("its creation", lambda: "Created at" in page.text(".history .end"))
+    assert len(page.all(".history li[data-revision]")) == 13 and not page.all("#view-keys b"), page.text(".history")
+    command = page.text(".history .command")
+    assert command.startswith("almadia kube undo configmap/web -n shop --to-revision"), command
+    run_in_shell(cluster, asked, command)
+    assert cluster.post(asked, "kv/range", key=text(key))["kvs"][0]["value"] == text(stored_object("ConfigMap", "web", "<b>11"))
+
+
+def the_past(page: Page, cluster: Cluster, asked: str) -> None:
+    step("a new page shows the earlier writes of other members, and the last backup")
+    run_in_shell(cluster, asked, "almadia backup create backups")
+    with page.another(cluster.client[asked] + "/"):
+        wait("the backup", lambda: "The last backup was taken" in page.text("#notes"))
+        wait("a line for each member", lambda: [name for name, _ in page.numbers("hour-writes")] == cluster.names)
+        lines = page.run("return [...document.querySelectorAll('#hour-writes .line')].map((line) => line.getAttribute('d'))")
+        heights = [set(re.findall(r",([\d.]+)", line)) for name, line in zip(cluster.names, lines) if name != asked]
+        assert max(map(len, heights)) > 1, lines
+        page.shot("hour", "#hour")
+
+
+def a_wiped_member(page: Page, cluster: Cluster, asked: str) -> None:
+    step("a member without its data is shown as such, and the commands of the finding replace it")
+    leader = wait("a leader", cluster.leader)
+    member = next(member for member in cluster.members if member.name not in (asked, leader))
+    member.kill()
+    shutil.rmtree(member.data_dir)
+    member.spawn()
+    page.run("location.hash = 'cluster'; scrollTo(0, 0)")
+    wait("the picture to say so", lambda: page.text(f'.node[data-member="{member.name}"] .role') == "no data")
+    assert "unreachable" not in page.text("#headline"), page.text("#headline")
+    page.shot("wiped")
+    run_in_shell(cluster, asked, wait("the commands", lambda: page.text("#findings [data-kind=empty_data_directory] .command")))
+    member.wait()
+    wait("all to be well", lambda: len(page.nodes()) == 3 and page.mood() == "well")
 
 
 def a_deleted_key(page, cluster, asked):
@@ -579,7 +650,7 @@ def a_user_without_root(page):
     wait("the form", lambda: page.run("return document.getElementById('sign-in').open"))
     sign_in(page, "ana", "hers")
     wait("her folders", lambda: listed(page) == [["/tree/", "folder"], ["console/", "folder"]])
-    assert not any(tab.is_displayed() for tab in page.all("#tab-cluster, #tab-usage"))
+    assert not any(tab.is_displayed() for tab in page.all("#tab-cluster, #tab-usage, #changes-card"))
     page.all("#keys-list .folder button")[0].click()
     wait("only her part of it", lambda: listed(page) == [["/tree/b/", "folder"]])
 
@@ -641,6 +712,8 @@ def main():
             newer = the_leader_dies(page, cluster, leader, term)
             assert newer[0] != leader and newer[0] == wait("the cluster's own word", cluster.leader), f"the page says {newer}"
             page.shot("leader-died")
+            if picture := os.environ.get("ALMADIA_CONSOLE_PICTURE"):
+                shutil.copy(page.artefacts / "leader-died.png", picture)
             the_dead_one_comes_back(page, cluster, leader)
             cut_from_one(page, cluster, asked)
             isolated_and_healed(page, cluster, asked)
@@ -654,6 +727,9 @@ def main():
             keys_and_their_history(page, cluster, asked)
             folders(page, cluster, asked)
             usage(page, cluster, asked)
+            kubernetes_objects(page, cluster, asked)
+            the_past(page, cluster, asked)
+            a_wiped_member(page, cluster, asked)
             page.run("location.hash = 'cluster'")
             complaints = page.complaints()
             assert not complaints, complaints

@@ -23,9 +23,12 @@ class Doctor:
     def __init__(self, bed: Testbed, *options: str) -> None:
         self.bed, self.options, self.endpoints = bed, list(options), bed.cluster.endpoints
         self.findings: list[Any] = []
+        # The short form must pass on a machine of any speed, where members may really be slow to respond.
+        self.is_short = bed.scale < 1
 
     def almadia(self, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         command = [self.bed.binary, "--endpoints", self.endpoints, *self.options, *words]
+        command += ["--ignore=slow_link"] if self.is_short and words[0] == "doctor" else []
         done = subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=120)
         if check and done.returncode:
             fail(f"almadia {words[0]} exited with code {done.returncode}: {done.stderr}")
@@ -57,8 +60,7 @@ class Doctor:
 
         took = seconds_until(are_first, WAIT_SECONDS)
         self.print_findings(None if took == NEVER else len(causes))
-        # The short form must pass on a machine of any speed.
-        goal = 10 if self.bed.scale >= 1 else EVENTUALLY
+        goal = EVENTUALLY if self.is_short else 10
         return seconds(f"names {' and '.join(dict.fromkeys(kind for kind, _ in causes))}", took, goal)
 
     def follow_advice(self) -> None:

@@ -33,7 +33,7 @@ def begin(bed: Testbed, *options: str) -> tuple[Doctor, Member, Member, Member]:
 @contextlib.contextmanager
 def running(doctor: Doctor, *words: str) -> Iterator[None]:
     command = [doctor.bed.binary, "--endpoints", doctor.endpoints, *words]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         try:
             yield
         finally:

@@ -2,12 +2,15 @@
 
 use almadia_proto::almadia_v1::MemberFacts;
 
-/// Splits a scrape into the lines of [`MemberFacts::metrics`].
+/// Splits a scrape into the lines of [`MemberFacts::metrics`]. Omits the zeros of gRPC methods, which are most of it.
 pub fn metric_samples(text: &str) -> Vec<String> {
     let samples = text
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
-    samples.map(str::to_owned).collect()
+    samples
+        .filter(|line| !(line.starts_with("grpc_") && line.ends_with(" 0")))
+        .map(str::to_owned)
+        .collect()
 }
 
 #[derive(Clone, Copy)]

@@ -13,8 +13,9 @@ use std::sync::Weak;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Number of round trips in a link test. The fastest counts, because the others may have waited for a processor.
-const ROUND_TRIPS: u64 = 5;
+/// A link test ends with a round trip this fast. After slower ones it continues until its time limit, because they may
+/// have waited for a busy member.
+const FAST_ROUND_TRIP: Duration = Duration::from_millis(20);
 
 /// An encoded response, or `None` if there is none.
 pub type InspectionFuture = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
@@ -66,7 +67,7 @@ impl MemberInspector {
         }
     }
 
-    /// Opens a new connection to a peer, and returns its round-trip time.
+    /// Opens a new connection to a peer, and returns its shortest round-trip time.
     ///
     /// # Errors
     /// Says why the peer did not respond within `limit`.
@@ -74,12 +75,15 @@ impl MemberInspector {
         let mut times = Vec::new();
         let test = async {
             let mut pipe = self.dial(peer).await?;
-            for number in 1..=ROUND_TRIPS {
+            for number in 1.. {
                 let began = Instant::now();
                 let request = LeaderRequestKind::StatusQuery(ReportOptions::default());
                 let response = wire::ask(&mut pipe, number, request).await;
                 response.ok_or("the peer closed the connection")?;
                 times.push(began.elapsed());
+                if began.elapsed() <= FAST_ROUND_TRIP {
+                    break;
+                }
             }
             Ok::<(), String>(())
         };

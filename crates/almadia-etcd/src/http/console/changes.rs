@@ -2,7 +2,7 @@
 
 use super::history::{below, with_provenance};
 use super::parameter;
-use super::scan::{BackwardSearch, SEARCH_TIME_MAX, off_request_path};
+use super::scan::{BackwardSearch, off_request_path};
 use crate::auth::base64;
 use crate::backend::Backend;
 use crate::context::{Caller, ServiceContext};
@@ -30,7 +30,6 @@ pub(super) async fn json<B: Backend>(
         only_deletions: parameter(query, "deleted") == Some("true"),
         below: below(query)?.unwrap_or(Revision(i64::MAX)),
         revisions_max: PAGE_MAX,
-        time_max: SEARCH_TIME_MAX,
     };
     off_request_path(
         shared,

@@ -3,7 +3,7 @@
 //! The caller needs read permission on the key. Unlike a range request, this also shows the history of a deleted
 //! key, and the retained history.
 
-use super::scan::{BackwardSearch, SEARCH_TIME_MAX, off_request_path, oldest_revision};
+use super::scan::{BackwardSearch, off_request_path, oldest_revision};
 use super::{objects, parameter};
 use crate::auth::base64;
 use crate::backend::Backend;
@@ -133,7 +133,6 @@ fn add_retained_versions(
         only_deletions: false,
         below: Revision(newest.get() + 1).min(asked.below.unwrap_or(Revision(i64::MAX))),
         revisions_max: PAGE_MAX.saturating_sub(versions.len()).max(1),
-        time_max: SEARCH_TIME_MAX,
     };
     let (found, below) = search.run(view, |change| change)?;
     let mut previous = survivor;

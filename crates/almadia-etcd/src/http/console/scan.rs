@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use tonic::Status;
 
 /// After this time, a search returns what it has, and the revision from which to continue.
-pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Number of changes after which the rest of a revision is skipped.
 const REVISION_CHANGES_MAX: usize = 1000;
@@ -27,7 +27,6 @@ pub(super) struct BackwardSearch {
     /// The exclusive upper revision.
     pub(super) below: Revision,
     pub(super) revisions_max: usize,
-    pub(super) time_max: Duration,
 }
 
 /// The matching changes of one revision.
@@ -75,7 +74,7 @@ impl BackwardSearch {
         view: &View,
         summarize: impl Fn(Change) -> T,
     ) -> Result<(Vec<RevisionMatch<T>>, Option<Revision>), Refusal> {
-        let (deadline, first) = (Instant::now() + self.time_max, oldest_revision(view).get() + 1);
+        let (deadline, first) = (Instant::now() + SEARCH_TIME_MAX, oldest_revision(view).get() + 1);
         let (mut found, mut below, mut width) =
             (Vec::new(), self.below.get().min(view.revision().get() + 1), 1_i64);
         while below > first && found.len() < self.revisions_max {

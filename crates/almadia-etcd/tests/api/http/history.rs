@@ -159,3 +159,35 @@ async fn history_requires_read_permission() {
     let all = ask(at, "GET", other, &[("Authorization", &root)], "").await;
     assert_eq!(changes(&all), [""; 0]);
 }
+
+#[tokio::test]
+async fn recent_changes_are_paged_without_gaps() {
+    let server = TestServer::new().await;
+    let at = server.address;
+    for _ in 0..20 {
+        put(at, "dg==").await;
+        delete(at).await;
+    }
+    for (deleted, step) in [(false, 1), (true, 2)] {
+        let (mut below, mut revisions) = (Some(i64::MAX), Vec::new());
+        while let Some(revision) = below {
+            let page = get(
+                at,
+                &format!("/console/changes?deleted={deleted}&below={revision}"),
+            )
+            .await
+            .json();
+            revisions.extend(
+                page["changes"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .map(|change| change["revision"].as_i64().unwrap()),
+            );
+            below = page["below"].as_i64();
+        }
+        assert_eq!(revisions, Vec::from_iter((2..=41).rev().step_by(step)));
+    }
+    let nothing = get(at, &format!("/console/changes?below={}", i64::MIN)).await;
+    assert_eq!(nothing.json(), json!({"changes": [], "below": null}));
+}
