@@ -110,9 +110,9 @@ class Page:
             self.driver.save_screenshot(str(path))
         print(f"    {path.name}: {path.stat().st_size // 1024} KiB")
 
-    def tall_shot(self, name: str, selector: str) -> None:
-        """A screenshot of an element that is higher than the usual window."""
-        self.driver.set_window_size(WIDTH, 1330)
+    def tall_shot(self, name: str, selector: str | None = None, height: int = 1330) -> None:
+        """A screenshot that is higher than the usual window."""
+        self.driver.set_window_size(WIDTH, height)
         self.shot(name, selector)
         self.driver.set_window_size(WIDTH, HEIGHT)
 
@@ -237,7 +237,6 @@ def the_leader_dies(page, cluster, leader, term):
     wait("the election in the list", lambda: page.all(f'#events li[data-kind="leader"][data-term="{newer[1]}"]'))
     wait("the term in the timeline", lambda: page.all(f'[data-term-line="{newer[1]}"]'))
     wait("a cut link", lambda: page.all('.link[data-state="cut"]'))
-    wait("the finding", lambda: page.text("#findings li:first-child[data-kind=member_down] p").startswith(leader))
     return newer
 
 
@@ -314,7 +313,7 @@ def a_diff_and_its_undo_command(page: Page, cluster: Cluster, asked: str) -> Non
         run_in_shell(cluster, asked, undo_creation)
         assert "kvs" not in cluster.post(asked, "kv/range", key=text(key)), undo_creation
         cluster.acknowledged_keys.discard(text(key))
-    page.tall_shot("keys", "#view-keys")
+    page.tall_shot("keys", "#view-keys .pair")
 
 
 def usage(page: Page, cluster: Cluster, asked: str) -> None:
@@ -426,7 +425,7 @@ def a_deleted_key(page, cluster, asked):
     wait("both lives and both deletions", lambda: items() == ["deleted", "life 1", "deleted", "life 0"])
     assert "The key does not exist." in page.text("#key-details"), page.text("#key-details")
     assert "Created at revision" in page.text(".history .end"), page.text(".history")
-    page.shot("deleted", "#view-keys")
+    page.shot("deleted", "#view-keys .pair")
 
 
 def cut_from_one(page, cluster, asked):
@@ -626,7 +625,7 @@ def folders(page, cluster, asked):
     finder.send_keys("/tree/", Keys.ENTER)
     top = [["/tree/a/", "folder"], ["/tree/b/", "folder"], ["/tree/leaf", "af"]]
     wait("two folders and a key", lambda: listed(page) == top)
-    page.shot("folders", "#view-keys")
+    page.shot("folders", "#view-keys .pair")
     page.all("#keys-list .folder button")[0].click()
     wait("a first page", lambda: page.all('[data-key="more"]'))[0].click()
     wait("all keys once", lambda: [value for _, value in listed(page)] == [f"{number:02}" for number in range(75)])
@@ -711,7 +710,8 @@ def main():
             page.shot("cluster-light")
             newer = the_leader_dies(page, cluster, leader, term)
             assert newer[0] != leader and newer[0] == wait("the cluster's own word", cluster.leader), f"the page says {newer}"
-            page.shot("leader-died")
+            wait("the finding", lambda: page.text("#findings li:first-child[data-kind=member_down] p").startswith(leader))
+            page.tall_shot("leader-died", height=1130)
             if picture := os.environ.get("ALMADIA_CONSOLE_PICTURE"):
                 shutil.copy(page.artefacts / "leader-died.png", picture)
             the_dead_one_comes_back(page, cluster, leader)

@@ -53,7 +53,7 @@ def parse_options() -> argparse.Namespace:
         epilog=f"scenarios:\n{listing}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("patterns", nargs="*", metavar="SCENARIO", help="patterns; default: all but lasting-*, doctor-*")
+    parser.add_argument("patterns", nargs="*", metavar="SCENARIO", help="globs; default: all but lasting-*, doctor-*")
     parser.add_argument("--short", action="store_true", help="the selection for CI, on Almadia only")
     parser.add_argument("--system", choices=["almadia", "etcd", "both"], help="default: both")
     parser.add_argument("--jobs", type=int, default=6, help="scenarios that mostly wait run this many at a time")

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { byId, h, show } from "./dom.js";
-import { setFindings, state } from "./state.js";
+import { hasProblem, setFindings, state } from "./state.js";
 
 const EVERY_MS = 15_000;
 // While there is a problem, or after a member has changed its role or health.
@@ -28,7 +28,7 @@ function draw(findings) {
 
 export async function refresh() {
   const situation = JSON.stringify(state.look.members.map(({ id, report }) => [id, report?.role, report?.figures?.health?.problem]));
-  const isUrgent = situation !== asked.situation || state.findings[0]?.severity === "problem";
+  const isUrgent = situation !== asked.situation || hasProblem();
   if (asked.isPending || performance.now() - asked.at < (isUrgent ? SOON_MS : EVERY_MS)) return;
   asked.isPending = true;
   let findings = [];

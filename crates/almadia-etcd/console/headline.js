@@ -1,7 +1,7 @@
 // The state of the cluster in one sentence, how to feel about it, and what follows from it.
 
 import { cutPairs, heardBy } from "./links.js";
-import { isWiped, leader, nameOf, problemOf, state } from "./state.js";
+import { hasProblem, isWiped, leader, nameOf, problemOf, state } from "./state.js";
 import { count, list } from "./words.js";
 
 // Who gives this member no answer, and who of those runs all the same.
@@ -47,7 +47,5 @@ export function headline() {
   if (limited) return ["strained", title, `${limited.name} ${limited.report.corrupt ? "has inconsistent data and rejects client requests" : "is out of space and rejects writes"}.`];
   const cuts = cutPairs().map(([one, other]) => `${one.name} is isolated from ${other.name} by fault injection. `).join("");
   if (gone || cuts) return ["strained", title, `${cuts}${gone}${gone ? "A quorum is still available, so reads" : "Reads"} and writes continue. Commit index ${count(committed)}.`];
-  // Past elections say nothing about the present.
-  const hasProblem = state.findings.some(({ severity, kind }) => severity === "problem" && kind !== "frequent_elections");
-  return [hasProblem ? "strained" : "well", title, `${members.length === 1 ? "The only member is reachable" : `All ${members.length} members are reachable`}. Commit index ${count(committed)}; revision ${count(head.report.revision)}; ${count(head.report.keys)} keys.`];
+  return [hasProblem() ? "strained" : "well", title, `${members.length === 1 ? "The only member is reachable" : `All ${members.length} members are reachable`}. Commit index ${count(committed)}; revision ${count(head.report.revision)}; ${count(head.report.keys)} keys.`];
 }

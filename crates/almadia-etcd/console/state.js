@@ -112,3 +112,6 @@ export function setFindings(findings) {
 export const findingOf = (member) => state.findings.find((finding) => finding.severity === "problem" && finding.member === member.name) ?? null;
 
 export const isWiped = (member) => !member.report && findingOf(member)?.kind === "empty_data_directory";
+
+// Past elections say nothing about the present.
+export const hasProblem = () => state.findings.some(({ severity, kind }) => severity === "problem" && kind !== "frequent_elections");

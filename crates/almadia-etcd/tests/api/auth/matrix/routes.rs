@@ -75,6 +75,9 @@ const PREFIXES: [&str; 6] = [
     "/v3alpha/",
 ];
 
+/// Parts of Kubernetes' keys, which only look like paths.
+const KEY_PARTS: [&str; 2] = ["/registry", "/secrets/"];
+
 pub fn all() -> Vec<Route> {
     let rpcs = rpcs();
     [gateway(&rpcs), pages(&rpcs), rpcs].concat()
@@ -185,6 +188,7 @@ fn json(method: &str) -> &'static str {
 fn pages(rpcs: &[Route]) -> Vec<Route> {
     let mut paths = paths_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/http"));
     paths.retain(|path| !PREFIXES.contains(&path.as_str()) && rpcs.iter().all(|rpc| rpc.path != *path));
+    paths.retain(|path| !KEY_PARTS.contains(&path.as_str()));
     for path in &paths {
         assert!(PAGES.iter().any(|(page, _)| page == path), "add {path} to PAGES");
     }
