@@ -20,7 +20,7 @@ async fn wiped_first_endpoint_is_skipped_and_printed_remedy_works() {
         .says(1, "peer has started with an empty data directory")
         .await;
     let parts = [
-        "If the data is lost, run",
+        "If the data is lost, replace the member: run",
         "its lag is unknown",
         "failure tolerance: 0",
         "last election: won by almadia-",
