@@ -17,6 +17,7 @@ pub mod del;
 mod diagnosis;
 mod dial;
 mod dialect;
+pub mod doctor;
 pub mod downgrade;
 pub mod du;
 pub mod elect;
@@ -78,6 +79,7 @@ mod usage_output;
 pub mod user;
 pub mod version;
 pub mod watch;
+mod witness_probe;
 pub mod words;
 
 use std::process::ExitCode;

@@ -2,27 +2,27 @@
 //!
 //! Servers without the MemberHealth service, such as etcd and earlier releases, are skipped.
 
-use almadia_proto::almadia_v1::MemberHealthResponse;
+use almadia_proto::almadia_v1::{ClusterFacts, MemberFacts, MemberHealthResponse};
 use serde_json::{Value, json};
 
-use super::diagnosis::rules::{ClusterFacts, EndpointFacts};
 use super::output::{Report, escaped, without_controls};
 use super::text::ago;
 
 /// Appends the members' health to the report.
 pub(crate) fn add(report: &mut Report, facts: &ClusterFacts) {
     let responses: Vec<_> = facts
-        .endpoints
+        .members
         .iter()
         .filter_map(|one| one.health.as_ref())
         .collect();
     report
         .text
-        .extend(election_line(&facts.endpoints).unwrap_or_default().bytes());
+        .extend(election_line(&facts.members).unwrap_or_default().bytes());
+    report.text.extend(witness_lines(&responses).bytes());
     if let Some(line) = version_line(&responses) {
         report.text.extend(line.bytes());
     }
-    for EndpointFacts { endpoint, health, .. } in &facts.endpoints {
+    for MemberFacts { endpoint, health, .. } in &facts.members {
         let Some(health) = health else { continue };
         if let Some(summary) = summary(health) {
             report.text.extend(format!("{endpoint}: {summary}\n").bytes());
@@ -32,6 +32,10 @@ pub(crate) fn add(report: &mut Report, facts: &ClusterFacts) {
         {
             member["health"] = as_json(health);
             member["leadership_age_ms"] = json!(health.leadership_age_ms);
+            if !health.witness_state.is_empty() {
+                member["witness"] =
+                    json!({ "state": health.witness_state, "description": health.witness_description });
+            }
             if health.cluster_version != 0 {
                 let hold = Some(&health.cluster_version_hold).filter(|hold| !hold.is_empty());
                 member["cluster_version"] = json!(health.cluster_version);
@@ -43,7 +47,7 @@ pub(crate) fn add(report: &mut Report, facts: &ClusterFacts) {
 }
 
 /// Formats the latest election. The line avoids the word "leader", by which scripts find the leader's row.
-fn election_line(endpoints: &[EndpointFacts]) -> Option<String> {
+fn election_line(endpoints: &[MemberFacts]) -> Option<String> {
     let winners = endpoints
         .iter()
         .filter_map(|one| Some((one.health.as_ref()?.leadership_age_ms?, one)));
@@ -73,6 +77,17 @@ fn version_line(responses: &[&MemberHealthResponse]) -> Option<String> {
         )
     });
     Some(format!("cluster version: {version}{reason}\n"))
+}
+
+/// Formats each distinct state of the witness. The members differ if only one of them reaches the store or its peer.
+fn witness_lines(responses: &[&MemberHealthResponse]) -> String {
+    let descriptions = responses.iter().map(|health| &health.witness_description);
+    let distinct = std::collections::BTreeSet::from_iter(descriptions.filter(|text| !text.is_empty()));
+    String::from_iter(
+        distinct
+            .into_iter()
+            .map(|text| format!("witness: {}\n", without_controls(text))),
+    )
 }
 
 /// Summarizes a member's problems, or returns `None` if it is healthy.

@@ -10,10 +10,13 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Coordination commands", &["lease", "lock", "elect"]),
     (
         "Status commands",
-        &["status", "health", "endpoint", "hashkv", "log"],
+        &["doctor", "status", "health", "endpoint", "hashkv", "log"],
     ),
     ("Usage and quota commands", &["du", "top", "quota"]),
-    ("Membership commands", &["members", "member", "move-leader"]),
+    (
+        "Membership commands",
+        &["members", "member", "move-leader", "witness"],
+    ),
     (
         "Maintenance commands",
         &["compact", "defrag", "alarm", "downgrade"],

@@ -25,6 +25,8 @@ const SHARED: &[Row] = &[
     ("pem", ""),
     ("net", "disk pem"),
     ("proto", ""),
+    ("diagnosis", "metrics proto"),
+    ("kube", ""),
     ("snapshot", "command disk metrics store identity proto"),
 ];
 
@@ -34,7 +36,7 @@ const SERVER: &[Row] = &[
     ("consensus", "command disk metrics pacing witness wal store"),
     ("member", "command disk metrics pacing witness wal store identity consensus"),
     ("server", "command disk metrics pacing wal store identity data-dir pem net consensus member"),
-    ("etcd", "command metrics pacing store pem proto snapshot member"),
+    ("etcd", "command metrics pacing store pem proto diagnosis kube snapshot member"),
     ("test-cluster", "command disk witness wal store identity consensus member"),
     ("test-server", "command disk store consensus member etcd"),
     ("sim", "command model disk witness wal store identity consensus member etcd"),
@@ -43,11 +45,11 @@ const SERVER: &[Row] = &[
 /// The client commands. They never import [`SERVER`], so a change of the server does not rebuild them.
 #[rustfmt::skip]
 const TOOLS: &[Row] = &[
-    ("client", "command disk metrics pacing store identity data-dir net proto snapshot"),
-    ("kube", ""),
+    ("client", "command disk metrics pacing store identity data-dir net proto diagnosis snapshot"),
     ("archive", "command disk store proto snapshot client"),
     ("undo", "store proto snapshot client kube archive"),
     ("backup", "command disk metrics pacing wal store identity data-dir proto snapshot client archive undo"),
+    ("witness-stores", "command witness data-dir net proto client archive"),
     ("testbed", "proto client"),
     ("cli", "client undo testbed"),
     ("bench", "net proto client testbed"),
@@ -58,7 +60,7 @@ const OTHERS: &[Row] = &[
     (
         "almadia",
         "command disk metrics pacing identity data-dir net snapshot member server etcd \
-         client undo backup testbed cli bench",
+         client undo backup witness-stores testbed cli bench",
     ),
     ("xtask", ""),
 ];
@@ -85,7 +87,7 @@ const RESERVED: &[(&str, &str, &str)] = &[
     ),
     (
         "clap",
-        "client archive undo backup testbed cli bench almadia",
+        "client archive undo backup witness-stores testbed cli bench almadia",
         "only the command-line crates parse flags",
     ),
     (

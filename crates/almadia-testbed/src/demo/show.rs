@@ -5,7 +5,7 @@
 use super::screen::DemoPrinter;
 use crate::client::MemberClient;
 use crate::local::LocalCluster;
-use crate::remote::{Leader, RemoteCluster, agreed_leader, same_revision};
+use crate::remote::{Leader, RemoteCluster, agreed_leader, claimed_leader, same_revision};
 use crate::writers::{WriteHistory, Writers};
 use almadia_proto::mvccpb::KeyValue;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -57,12 +57,14 @@ pub struct DemoRun {
     /// The results so far.
     pub facts: DemoResults,
     urls: Vec<String>,
-    members: RemoteCluster,
+    pub(super) members: RemoteCluster,
+    /// The cluster that arbitrates between two members.
+    pub(super) witness: Option<LocalCluster>,
 }
 
 impl DemoRun {
     /// Creates a demo without starting it.
-    pub fn new(screen: DemoPrinter, cluster: LocalCluster) -> Self {
+    pub fn new(screen: DemoPrinter, cluster: LocalCluster, witness: Option<LocalCluster>) -> Self {
         let urls = cluster.client_urls();
         Self {
             members: RemoteCluster::at(&urls).expect("URLs of our own"),
@@ -70,6 +72,7 @@ impl DemoRun {
             cluster,
             facts: DemoResults::default(),
             urls,
+            witness,
         }
     }
 
@@ -78,11 +81,24 @@ impl DemoRun {
     /// # Errors
     /// Fails on an error or a failed check.
     pub async fn run(&mut self) -> Result<(), String> {
-        let leader = self.start_members().await?;
+        let mut leader = self.start_members().await?;
         self.write_and_read().await?;
+        if self.witness.is_some() {
+            self.show_protection().await?;
+            // A slow machine may have caused a takeover meanwhile.
+            self.facts.terms.clear();
+            leader = self.wait_for_leader(0).await?;
+        }
         let (history, leader) = self.kill_leader(leader).await?;
         self.prove_nothing_lost(&history, leader.ordinal).await?;
-        self.restart(leader.ordinal).await?;
+        if self.witness.is_some() {
+            let survivor = 1 - leader.ordinal;
+            self.restart_alone(leader.ordinal, survivor).await?;
+            self.restart(survivor).await?;
+            self.show_protection().await?;
+        } else {
+            self.restart(leader.ordinal).await?;
+        }
         self.compare_members(&history).await
     }
 
@@ -104,6 +120,12 @@ impl DemoRun {
             );
             self.screen.note(line);
         }
+        if let Some(witness) = &self.witness {
+            self.screen.note(format!(
+                "witness    {}, one record in a separate cluster",
+                super::witness::url(witness)
+            ));
+        }
         let leader = self.wait_for_leader(0).await?;
         let elapsed = start.elapsed().as_secs_f64();
         self.screen.good(format!(
@@ -115,6 +137,12 @@ impl DemoRun {
 
     /// Waits for a leader in a term above the given one.
     async fn wait_for_leader(&mut self, above_term: u64) -> Result<Leader, String> {
+        // After a takeover, no majority of the members can confirm the leader.
+        let find_leader = if self.witness.is_some() {
+            claimed_leader
+        } else {
+            agreed_leader
+        };
         let (screen, cluster) = (&mut self.screen, &mut self.cluster);
         let found = self.members.wait_for(LEADER_LIMIT, |statuses| {
             let ended = (0..statuses.len()).find(|ordinal| cluster.exit_status(*ordinal).is_some());
@@ -122,7 +150,7 @@ impl DemoRun {
                 return Some(Err(format!("almadia-{ordinal} exited unexpectedly")));
             }
             screen.progress("waiting for a leader…");
-            agreed_leader(statuses)
+            find_leader(statuses)
                 .filter(|leader| leader.term > above_term)
                 .map(Ok)
         });
@@ -179,6 +207,10 @@ impl DemoRun {
         let prefix = WRITER_PREFIX.trim_end_matches('/');
         let writers = Writers::start(&self.urls, prefix, WRITERS).map_err(|error| error.to_string())?;
         tokio::time::sleep(BEFORE_KILL).await;
+        if self.witness.is_some() {
+            // Under this load, the leader of a slow machine may have become the sole voter.
+            self.wait_for_state(leader.ordinal, "protected").await?;
+        }
         let killed = Instant::now();
         self.cluster.kill(&[leader.ordinal]);
         let new_leader = self.wait_for_leader(leader.term).await?;
@@ -312,6 +344,7 @@ impl DemoRun {
     pub fn hand_over(&mut self, directory: &Path) {
         let pids: Vec<String> = (0..self.urls.len())
             .filter_map(|ordinal| self.cluster.pid(ordinal))
+            .chain(self.witness.as_mut().and_then(|witness| witness.pid(0)))
             .map(|pid| pid.to_string())
             .collect();
         let endpoints = self.urls.join(",");
@@ -337,6 +370,7 @@ impl DemoRun {
             self.screen.line(line);
         }
         self.cluster.let_go();
+        self.witness.iter_mut().for_each(LocalCluster::let_go);
     }
 }
 
