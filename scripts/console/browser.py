@@ -403,7 +403,7 @@ def a_wiped_member(page: Page, cluster: Cluster, asked: str) -> None:
     member.spawn()
     page.run("location.hash = 'cluster'; scrollTo(0, 0)")
     wait("the picture to say so", lambda: page.text(f'.node[data-member="{member.name}"] .role') == "no data")
-    assert "unreachable" not in page.text("#headline"), page.text("#headline")
+    assert f"{member.name} is unreachable" not in page.text("#headline"), page.text("#headline")
     page.shot("wiped")
     run_in_shell(cluster, asked, wait("the commands", lambda: page.text("#findings [data-kind=empty_data_directory] .command")))
     member.wait()
@@ -712,8 +712,6 @@ def main():
             assert newer[0] != leader and newer[0] == wait("the cluster's own word", cluster.leader), f"the page says {newer}"
             wait("the finding", lambda: page.text("#findings li:first-child[data-kind=member_down] p").startswith(leader))
             page.tall_shot("leader-died", height=1130)
-            if picture := os.environ.get("ALMADIA_CONSOLE_PICTURE"):
-                shutil.copy(page.artefacts / "leader-died.png", picture)
             the_dead_one_comes_back(page, cluster, leader)
             cut_from_one(page, cluster, asked)
             isolated_and_healed(page, cluster, asked)

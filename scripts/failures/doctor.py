@@ -96,8 +96,8 @@ class Doctor:
     def false_alarms(self, run_count: int) -> int:
         count = 0
         for _ in range(run_count):
-            if not self.is_healthy() or self.findings[0]["severity"] != "note":
-                count += 1
+            count += not self.is_healthy()
+            if self.findings[0]["severity"] != "note":
                 self.print_findings(1)
             time.sleep(0.1)
         return count

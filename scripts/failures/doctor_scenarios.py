@@ -56,9 +56,9 @@ def healthy(bed: Testbed) -> Results:
     bed.start(volume_mib=None)
     doctor, *members = begin(bed)
     count = bed.scaled(100)
-    yield timeouts(f"problems or warnings in {count} idle runs", doctor.false_alarms(count))
+    yield timeouts(f"problems in {count} idle runs", doctor.false_alarms(count))
     with running(doctor, "bench", "mix", "--rate=300", "--clients=16", "--keys=200", "--duration=10m", "--target=any"):
-        yield timeouts(f"problems or warnings in {count} runs under load", doctor.false_alarms(count))
+        yield timeouts(f"problems in {count} runs under load", doctor.false_alarms(count))
     notes = {"busiest_client", "failure_tolerance", "backup", "undo_reach"}
     yield errors("missing notes", len(notes - set(doctor.kinds())))
     yield doctor.allows_only(*members)

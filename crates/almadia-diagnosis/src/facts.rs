@@ -8,8 +8,8 @@ use crate::metrics::samples;
 const AWAITS_ADMISSION: &str = "waiting to be added to that cluster";
 /// The part that all startup messages have.
 const STARTING: &str = "does not serve yet";
-/// The part of the handshake error that a member without data returns to its peers.
-const HAS_NO_CLUSTER: &str = "does not belong to a cluster yet";
+/// In a handshake error, this precedes the ID and the name of an unexpected member.
+const FOUND_INSTEAD: &str = ", found member ";
 
 const HAS_LEADER: &str = "etcd_server_has_leader";
 
@@ -210,13 +210,14 @@ impl<'a> MemberState<'a> {
 fn presence(cluster: &ClusterFacts, facts: &MemberFacts, id: u64, seen: Option<&ClusterMember>) -> Presence {
     let links = cluster.members.iter().flat_map(|peer| &peer.links);
     let errors = Vec::from_iter(links.filter(|link| link.peer_id == id).map(|link| &link.error));
-    let is_empty =
-        facts.error.contains(AWAITS_ADMISSION) || errors.iter().any(|error| error.contains(HAS_NO_CLUSTER));
+    let name = facts.member.as_ref().map_or("", |member| &member.name);
+    // A member gets a new ID only with a new data directory.
+    let mut found = errors
+        .iter()
+        .filter_map(|error| error.split_once(FOUND_INSTEAD)?.1.split_once(' '));
+    let is_empty = facts.error.contains(AWAITS_ADMISSION) || found.any(|(_, found)| found == name);
     // A member that has never published its name is new, and has lost nothing.
-    let has_started_before = facts
-        .member
-        .as_ref()
-        .is_some_and(|member| !member.name.is_empty());
+    let has_started_before = !name.is_empty();
     // The leader takes a moment to notice a failure, so a link test is the better evidence.
     let is_reached = match errors.is_empty() {
         true => seen.is_some_and(|seen| seen.heard),

@@ -222,7 +222,8 @@ fn tolerance_counts_reachable_voters() {
 #[test]
 fn remedy_for_lost_data_depends_on_cluster_and_quotes_names() {
     let mut facts = healthy();
-    stop(&mut facts, 2, "c does not belong to a cluster yet");
+    stop(&mut facts, 2, "expected member c, found member d $(c)\x1b");
+    assert_eq!(findings(&facts)[0].kind, "member_down");
     facts.members[2].member.as_mut().unwrap().name = "$(c)\x1b".to_owned();
     let first = findings(&facts).remove(0);
     assert_eq!(first.message, r"$(c)\u{1b} has an empty data directory");
