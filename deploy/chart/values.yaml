@@ -1,8 +1,9 @@
 # All values of this chart. A comment that begins with `--` is the value's description in README.md.
 # After a change, run `UPDATE=1 scripts/chart/check.sh`.
 
-# -- Number of members. It can be changed at any time, also with `kubectl scale`; use an odd number. `null` leaves the
-# count to an autoscaler: an upgrade keeps the current count, and an install starts with one member
+# -- Number of members. It can be changed at any time, also with `kubectl scale`; use an odd number, or 2 with a
+# `witness`. `null` leaves the count to an autoscaler: an upgrade keeps the current count, and an install starts with
+# one member
 replicaCount: 3
 # -- Replaces the chart's name in object names
 nameOverride: ""
@@ -230,6 +231,26 @@ leaderService:
   # -- Create a Service `…-leader` that selects the leader. Members then label their own pods, so their Role allows
   # `patch` on those pods. Clients rarely need it, because every member accepts every request
   enabled: false
+
+witness:
+  # -- `s3://BUCKET/PREFIX` or `etcd://HOST:PORT,…/PREFIX`. With `replicaCount: 2`, it lets either member continue
+  # alone. The store must not depend on the members' nodes
+  url: ""
+  # -- Name of a Secret with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`, or for etcd, with the `password` of `user`
+  existingSecret: ""
+  # -- User name for an etcd:// witness
+  user: ""
+  # -- Name of a Secret with the CA certificate (`ca.crt`) of the store; it enables TLS for an etcd:// witness
+  caSecret: ""
+  # -- Name of a Secret with the client certificate (`tls.crt` and `tls.key`) for an etcd:// witness
+  clientCertSecret: ""
+  s3:
+    # -- URL of the witness's S3 service; defaults to AWS
+    endpoint: ""
+    # -- Region of the witness's bucket
+    region: ""
+    # -- Put the bucket in the host name instead of the path
+    virtualHostedStyle: false
 
 readReplicas:
   # -- Create a StatefulSet and a Service `…-replica` for read replicas: members that serve all requests but never vote.

@@ -301,3 +301,30 @@ spec:
             summary: "{{ $labels.job }} has {{ $value }} voting members, which differs from its target size."
             description: A member was added or removed manually, or a member has failed to join or leave. Run `almadia status --cluster` for the reason.
             runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiasizediffers
+        - alert: AlmadiaWitnessNoFailover
+          expr: max by (job, namespace) (almadia_witness_state{job=~".*almadia.*", state="no_failover"}) == 1
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $labels.job }} has a witness, but may not survive the loss of a member."
+            description: At least one member could not take over, usually because it cannot use the witness. Run `almadia status --cluster` for the reason.
+            runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiawitnessnofailover
+        - alert: AlmadiaWitnessDegraded
+          expr: max by (job, namespace) (almadia_witness_state{job=~".*almadia.*", state="degraded"}) == 1
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: "New writes to {{ $labels.job }} have only one copy."
+            description: One of two members is the sole voter. If it stops, the cluster is unavailable, and if its disk is lost, so are those writes. Bring the other member back.
+            runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiawitnessdegraded
+        - alert: AlmadiaWitnessWaiting
+          expr: (max by (job, namespace, instance) (almadia_witness_state{job=~".*almadia.*", state="waiting"}) == 1) unless on (job, namespace) (almadia_witness_state{job=~".*almadia.*", state="degraded"} == 1)
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: "{{ $labels.instance }} is waiting for the other member of {{ $labels.job }}, which may have newer writes."
+            description: The member that took over is down or cannot be scraped, and this member cannot serve without it. Start that member with its data.
+            runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiawitnesswaiting

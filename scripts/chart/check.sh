@@ -43,7 +43,7 @@ for one in "${helms[@]}"; do
 done
 
 # `helm upgrade --reuse-values` from the first release has none of the newer defaults.
-render --set backup=null,leaderPriority=null,readReplicas=null,recovery=null,restore=null,s3=null,auth.rbac=null,extraObjects=null,guardQuorum=null,tls.days=null | cmp - <(render) || fail "earlier values render otherwise"
+render --set backup=null,leaderPriority=null,readReplicas=null,recovery=null,restore=null,s3=null,witness=null,auth.rbac=null,extraObjects=null,guardQuorum=null,tls.days=null | cmp - <(render) || fail "earlier values render otherwise"
 render --set replicaCount=null --show-only templates/statefulset.yaml >"$work/unscaled"
 if grep -q 'replicas:' "$work/unscaled"; then fail "replicaCount null sets replicas"; fi
 render --set backup.enabled=true,disasterRecovery.enabled=false,disasterRecovery.cronjob.snapshotHistoryLimit=1,disasterRecovery.pvc.subPath=a |
@@ -74,8 +74,17 @@ render --set recovery.survivor=almadia-1@5c1f0e6d2a9b7733 | diff <(render) - | g
 voters() { render --set tls.selfSigned=true --show-only templates/statefulset.yaml "$@"; }
 voters --set readReplicas.enabled=true | cmp - <(voters) || fail "readReplicas changes the voters"
 replicas() { render --set readReplicas.enabled=true --show-only templates/read-replicas.yaml "$@"; }
-replicas --set 'raft.targetSize=file,replicaCount=5,restore.from=s3://a,leaderService.enabled=true,leaderPriority={1},service.type=NodePort,service.nodePort=30000' |
+replicas --set 'raft.targetSize=file,replicaCount=5,restore.from=s3://a,witness.url=s3://a/b,leaderService.enabled=true,leaderPriority={1},service.type=NodePort,service.nodePort=30000' |
     cmp - <(replicas --set raft.targetSize=fixed) || fail "read replicas inherit a setting of the voters"
+
+# A witness in a bucket, beside a restore from another one. golden/pair.yaml has a witness in etcd.
+render --set replicaCount=2,networkPolicy.egress=true,restore.from=s3://a,s3.caSecret=backup-ca \
+    --set witness.url=s3://b/c,witness.existingSecret=keys,witness.caSecret=ca,witness.s3.endpoint=https://store:8333 >"$work/bucket"
+"$python" scripts/chart/objects.py validate "a witness in S3" "${releases[@]}" <"$work/bucket"
+for text in --witness=s3://b/c "name: keys" "value: https://store:8333" "value: /etc/almadia/witness/ca/ca.crt" "secretName: ca" "{ port: 8333 }"; do
+    grep -qF -- "$text" "$work/bucket" || fail "a witness in S3 lacks $text"
+done
+render --set witness.url=etcd://almadia.central.svc:2379/a >/dev/null || fail "a release of the same name in another namespace is refused as the witness"
 
 # restore_over READY PLACE: an upgrade of a release that was restored from s3://a. `_live` stands in for the cluster.
 restore_over() {
@@ -129,6 +138,10 @@ notes --set replicaCount=2 --set persistence.enabled=false --set faultInjection.
 noted "members tolerate no more failures"
 noted "persistence is disabled"
 noted "fault injection is enabled"
+notes -f "$chart/golden/pair.values.yaml"
+noted "new writes have only one copy"
+notes --set witness.url=s3://a/b
+noted "the witness is used only with replicaCount=2"
 notes --set containerPorts.client=12379
 noted "status --cluster --endpoints http://127.0.0.1:12379"
 notes --set replicaCount=1 --set tls.client.existingSecret=store

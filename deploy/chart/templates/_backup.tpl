@@ -31,6 +31,24 @@ volumeMounts: [{{ if . }}{ name: age, mountPath: /etc/almadia/age, readOnly: tru
 volumes: [{{ with . }}{ name: age, secret: { secretName: {{ quote . }}, optional: true } }{{ end }}]
 {{- end -}}
 
+{{/* The variables that select an S3 service, as JSON. (dict "s3" values "caFile" text) */}}
+{{- define "almadia.s3Env" -}}
+{{- $s3 := .s3 -}}
+{{- $env := list -}}
+{{- $settings := dict "AWS_ENDPOINT_URL" $s3.endpoint "AWS_REGION" $s3.region "AWS_SERVER_SIDE_ENCRYPTION" $s3.encryption "AWS_SSE_KMS_KEY_ID" $s3.kmsKeyId -}}
+{{- $_ := set $settings "AWS_VIRTUAL_HOSTED_STYLE_REQUEST" (and $s3.virtualHostedStyle "true") -}}
+{{- range $name, $value := set $settings "SSL_CERT_FILE" .caFile -}}
+{{- if $value }}{{ $env = append $env (dict "name" $name "value" $value) }}{{ end -}}
+{{- end -}}
+{{- toJson $env -}}
+{{- end -}}
+
+{{/* The port of the S3 service in these values. */}}
+{{- define "almadia.s3Port" -}}
+{{- $store := default "" .endpoint | urlParse -}}
+{{- regexFind ":[0-9]+$" $store.host | trimPrefix ":" | default (ternary "80" "443" (eq $store.scheme "http")) -}}
+{{- end -}}
+
 {{/* A container's env, envFrom and volumeMounts, and its pod's volumes, as YAML. (dict "root" $ "claim" text "readOnly" bool) */}}
 {{- define "almadia.backupAccess" -}}
 {{- $s3 := .root.Values.s3 -}}
@@ -42,13 +60,7 @@ envFrom: []
 volumeMounts: [{ name: backups, mountPath: /backups{{ if .readOnly }}, readOnly: true{{ end }} }]
 volumes: [{ name: backups, persistentVolumeClaim: { claimName: {{ quote .claim }}, readOnly: {{ $isClaimReadOnly }} } }]
 {{- else -}}
-{{- $env := list -}}
-{{- $settings := dict "AWS_ENDPOINT_URL" $s3.endpoint "AWS_REGION" $s3.region "AWS_SERVER_SIDE_ENCRYPTION" $s3.encryption "AWS_SSE_KMS_KEY_ID" $s3.kmsKeyId -}}
-{{- $_ := set $settings "AWS_VIRTUAL_HOSTED_STYLE_REQUEST" (and $s3.virtualHostedStyle "true") -}}
-{{- range $name, $value := set $settings "SSL_CERT_FILE" (and $s3.caSecret "/etc/almadia/s3/ca.crt") -}}
-{{- if $value }}{{ $env = append $env (dict "name" $name "value" $value) }}{{ end -}}
-{{- end -}}
-env: {{ toJson $env }}
+env: {{ include "almadia.s3Env" (dict "s3" $s3 "caFile" (and $s3.caSecret "/etc/almadia/s3/ca.crt")) }}
 # Optional: a member that has data must start without them, and a job must run to report that it fails.
 envFrom: [{{ with $s3.existingSecret }}{ secretRef: { name: {{ quote . }}, optional: true } }{{ end }}]
 volumeMounts: [{{ if $s3.caSecret }}{ name: s3-ca, mountPath: /etc/almadia/s3, readOnly: true }{{ end }}]

@@ -47,7 +47,9 @@
 {{- $size := int .spec.replicas -}}
 {{- $ready := int .status.readyReplicas -}}
 {{- $rolls := and (ne (dig "metadata" "annotations" "almadia/pod-checksum" "" .) $.checksum) (ne (toString $values.updateStrategy.type) "OnDelete") -}}
-{{- if and $rolls (lt $ready $size) (eq $ready (div $size 2 | add1 | int)) (ne (toString $values.guardQuorum) "false") -}}
+{{- /* One of two members can be ready only as the sole voter of a pair with a witness. */ -}}
+{{- $quorum := ternary 1 (div $size 2 | add1 | int) (eq $size 2) -}}
+{{- if and $rolls (lt $ready $size) (eq $ready $quorum) (ne (toString $values.guardQuorum) "false") -}}
 {{- /* If the highest pod is the one that is down, as after a bad upgrade, the rollout begins with it and waits. */ -}}
 {{- range lookup "v1" "Pod" .metadata.namespace (printf "%s-%d" .metadata.name (sub $size 1)) | dig "status" "conditions" list -}}
 {{- if and (eq .type "Ready") (eq .status "True") -}}

@@ -70,6 +70,9 @@
 {{- if include "almadia.root" . }}
 - --root-password-file=/etc/almadia/root/password
 {{- end }}
+{{- with (include "almadia.witness" . | fromYaml).args }}
+{{ toYaml . }}
+{{- end }}
 {{- with .Values.extraArgs }}
 {{ toYaml . }}
 {{- end }}

@@ -6,6 +6,7 @@
 {{- include "almadia.refusals.objects" . -}}
 {{- include "almadia.refusals.tests" . -}}
 {{- include "almadia.refusals.jobs" . -}}
+{{- include "almadia.refusals.witness" . -}}
 {{- include "almadia.refusals.bitnami" . -}}
 {{- $_ := include "almadia.tls.client" . -}}
 {{- $_ = include "almadia.tls.peer" . -}}

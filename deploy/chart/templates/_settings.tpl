@@ -5,7 +5,7 @@
 {{- $values := .Values -}}
 {{- if not (hasKey $values "_live") -}}
 {{- /* `--reuse-values` brings the defaults of an earlier chart. */ -}}
-{{- $_ := merge $values (dict "backup" (dict "volume" dict "continuous" dict) "readReplicas" dict "recovery" dict "restore" dict "s3" dict "auth" (dict "rbac" dict)) -}}
+{{- $_ := merge $values (dict "backup" (dict "volume" dict "continuous" dict) "readReplicas" dict "recovery" dict "restore" dict "s3" dict "witness" dict "auth" (dict "rbac" dict)) -}}
 {{- include "almadia.bitnami" . -}}
 {{- include "almadia.live.takeOver" . -}}
 {{- end -}}

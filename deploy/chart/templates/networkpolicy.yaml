@@ -103,11 +103,16 @@ spec:
         - { port: 5353, protocol: UDP }
         - { port: 5353 }
         {{- end }}
-        {{- $store := default "" .Values.s3.endpoint | urlParse }}
-        {{- $port := regexFind ":[0-9]+$" $store.host | trimPrefix ":" | default (ternary "80" "443" (eq $store.scheme "http")) }}
-        {{- range list "53" "443" "6443" $port | uniq }}
+        {{- range list "53" "443" "6443" (include "almadia.s3Port" .Values.s3) | uniq }}
         - { port: {{ . }} }
         {{- end }}
+    {{- with (include "almadia.witness" . | fromYaml).ports }}
+    # The witness.
+    - ports:
+        {{- range . }}
+        - { port: {{ . }} }
+        {{- end }}
+    {{- end }}
     {{- with include "almadia.collectorPort" . }}
     # The OpenTelemetry collector.
     - ports: [{ port: {{ . }} }]

@@ -6,6 +6,7 @@
 {{- $_ = set $values "resources" (default .Values.resources .Values.readReplicas.resources) }}
 {{- $_ = set $values "leaderService" dict }}
 {{- $_ = set $values "restore" dict }}
+{{- $_ = set $values "witness" dict }}
 {{- /* Addresses and node ports cannot be shared with the voters' Service. */}}
 {{- $_ = set $values "service" (set (pick .Values.service "ports" "clientPortNameOverride" "ipFamilies" "ipFamilyPolicy" "headless") "type" "ClusterIP") }}
 {{- /* The file has the number of voters. Without a target size, the leader removes a replica ten minutes after its pod. */}}

@@ -5,7 +5,8 @@
 {{- $peer := include "almadia.tls.peer" . | fromYaml -}}
 {{- $secrets := include "almadia.secretFiles" (dict "root" . "sides" (dict "client" $client "peer" $peer)) | fromYaml -}}
 {{- $restore := include "almadia.restore" . | fromYaml -}}
-{{- $volumes := concat $secrets.volumes $restore.volumes (default list .Values.extraVolumes) -}}
+{{- $witness := include "almadia.witness" . | fromYaml -}}
+{{- $volumes := concat $secrets.volumes $witness.volumes $restore.volumes (default list .Values.extraVolumes) -}}
 {{- $byFile := eq .Values.raft.targetSize "file" -}}
 {{- $isFixed := and (eq .Values.raft.targetSize "fixed") (not .IsReplica) -}}
 apiVersion: apps/v1
@@ -107,8 +108,14 @@ spec:
             {{- include "almadia.args" . | nindent 12 }}
           env:
             {{- include "almadia.env" . | nindent 12 }}
-          {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret }}
+            {{- with $witness.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- if or .Values.extraEnvVarsCM .Values.extraEnvVarsSecret $witness.envFrom }}
           envFrom:
+            {{- with $witness.envFrom }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
             {{- with .Values.extraEnvVarsCM }}
             - configMapRef: { name: {{ . }} }
             {{- end }}
@@ -143,7 +150,7 @@ spec:
             {{- if $byFile }}
             - { name: size, mountPath: /etc/almadia/size, readOnly: true }
             {{- end }}
-            {{- with concat $secrets.volumeMounts (default list .Values.extraVolumeMounts) }}
+            {{- with concat $secrets.volumeMounts $witness.volumeMounts (default list .Values.extraVolumeMounts) }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
         {{- with .Values.sidecars }}

@@ -530,3 +530,63 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="AlmadiaReserveInUse", alertstate="firing", job="almadia", severity="warning"}', value: 1 }
       - { expr: 'ALERTS{alertname="AlmadiaReserveInUse"}', eval_time: 30m, exp_samples: [] }
+  - name: one member loses the witness briefly, and then for longer
+    interval: 1m
+    input_series:
+      - series: almadia_witness_state{job="almadia", instance="a", state="no_failover"}
+        values: "1x2 0x6 1x9 0x5"
+      - series: almadia_witness_state{job="almadia", instance="b", state="no_failover"}
+        values: "0x25"
+      - series: almadia_witness_state{job="almadia", instance="b", state="protected"}
+        values: "1x25"
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="AlmadiaWitnessNoFailover", alertstate="firing"}', eval_time: 2m, exp_samples: [] }
+      - expr: ALERTS{alertname="AlmadiaWitnessNoFailover", alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="AlmadiaWitnessNoFailover", alertstate="firing", job="almadia", severity="warning"}', value: 1 }
+      - { expr: 'ALERTS{alertname="AlmadiaWitnessNoFailover", alertstate="firing"}', eval_time: 21m, exp_samples: [] }
+  - name: one of a pair is down, and only the alerts that are true fire
+    interval: 1m
+    input_series:
+      - series: almadia_witness_state{job="almadia", instance="a", state="degraded"}
+        values: "0x4 1x45"
+      - series: up{job="almadia", instance="a"}
+        values: "1x50"
+      - series: up{job="almadia", instance="b"}
+        values: "1x4 0x45"
+      - series: etcd_server_has_leader{job="almadia", instance="a"}
+        values: "1x50"
+      - series: almadia_cluster_voters{job="almadia", instance="a"}
+        values: "2x50"
+      - series: almadia_cluster_learners{job="almadia", instance="a"}
+        values: "0x50"
+      - series: almadia_cluster_wished_size{job="almadia", instance="a"}
+        values: "2x50"
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="AlmadiaWitnessDegraded", alertstate="firing"}', eval_time: 8m, exp_samples: [] }
+      - expr: ALERTS{alertname="AlmadiaWitnessDegraded", alertstate="firing"}
+        eval_time: 11m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="AlmadiaWitnessDegraded", alertstate="firing", job="almadia", severity="critical"}', value: 1 }
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 45m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="AlmadiaWitnessDegraded", alertstate="firing", job="almadia", severity="critical"}', value: 1 }
+          - { labels: 'ALERTS{alertname="AlmadiaMemberDown", alertstate="firing", job="almadia", severity="warning"}', value: 1 }
+  - name: one of a pair is cut off, and then the sole voter fails
+    interval: 1m
+    input_series:
+      - series: almadia_witness_state{job="almadia", instance="a", state="degraded"}
+        values: "1x9 stale"
+      - series: almadia_witness_state{job="almadia", instance="b", state="degraded"}
+        values: "0x20"
+      - series: almadia_witness_state{job="almadia", instance="b", state="waiting"}
+        values: "1x20"
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="AlmadiaWitnessWaiting", alertstate="firing"}', eval_time: 9m, exp_samples: [] }
+      - expr: ALERTS{alertname="AlmadiaWitnessWaiting", alertstate="firing"}
+        eval_time: 12m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="AlmadiaWitnessWaiting", alertstate="firing", instance="b", job="almadia", severity="critical"}', value: 1 }
+      - { expr: 'ALERTS{alertname="AlmadiaWitnessDegraded", alertstate="firing"}', eval_time: 12m, exp_samples: [] }
