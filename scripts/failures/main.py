@@ -53,8 +53,11 @@ def parse_options() -> argparse.Namespace:
         epilog=f"scenarios:\n{listing}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("patterns", nargs="*", metavar="SCENARIO", help="names or patterns; default: all but lasting-*")
+    parser.add_argument(
+        "patterns", nargs="*", metavar="SCENARIO", help="names or patterns; default: all but lasting-* and pair-*"
+    )
     parser.add_argument("--short", action="store_true", help="the selection for CI, on Almadia only")
+    parser.add_argument("--untimed", action="store_true", help="drops the goals that a busy machine can miss")
     parser.add_argument("--system", choices=["almadia", "etcd", "both"], help="default: both")
     parser.add_argument("--jobs", type=int, default=6, help="scenarios that mostly wait run this many at a time")
     parser.add_argument("--scale", type=float, default=1, help="multiplies data sizes; goals are meant for 1")
@@ -73,7 +76,7 @@ def parse_options() -> argparse.Namespace:
     )
     parser.add_argument("--etcd-cache", type=Path, required=True, help=argparse.SUPPRESS)
     options = parser.parse_args()
-    default = [name for name in SCENARIOS if not name.startswith("lasting-")]
+    default = [name for name in SCENARIOS if not name.startswith(("lasting-", "pair-"))]
     options.patterns = options.patterns or (SHORT if options.short else default)
     options.system = options.system or ("almadia" if options.short else "both")
     for pattern in options.patterns:
@@ -108,6 +111,8 @@ def run(scenario: Scenario, system: str, binary: str, options: argparse.Namespac
     result = Result(exit_code=RETRYABLE if took >= RUN_SECONDS_MAX else worker.returncode)
     for record in map(json.loads, worker.stdout.splitlines()):
         if "measurement" in record:
+            if options.untimed and record["measurement"]["depends_on_timing"]:
+                record["measurement"]["goal"] = None
             result.measurements.append(Measurement(**record["measurement"]))
         else:
             result.lost_count, result.acknowledged_count = record["writes"]

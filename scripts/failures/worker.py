@@ -14,13 +14,11 @@ import lasting_scenarios
 import load_scenarios
 import member_scenarios
 import network_scenarios
+import pair_scenarios
 from testbed import Testbed
 
-SCENARIOS = {
-    scenario.name: scenario
-    for module in (disk_scenarios, load_scenarios, network_scenarios, member_scenarios, lasting_scenarios)
-    for scenario in module.SCENARIOS
-}
+MODULES = disk_scenarios, load_scenarios, network_scenarios, member_scenarios, lasting_scenarios, pair_scenarios
+SCENARIOS = {scenario.name: scenario for module in MODULES for scenario in module.SCENARIOS}
 
 
 def main() -> None:
