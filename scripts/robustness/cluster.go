@@ -43,11 +43,20 @@ type cluster struct {
 	t      *testing.T
 	logger *zap.Logger
 	// One for each member. Their requests are not part of the history, so they must not write.
-	clients []*clientv3.Client
+	clients  []*clientv3.Client
+	logFiles []string
+	witness  *witness
 }
 
 // startCluster starts members of binary, which are killed when the test ends. They log into logDir.
 func startCluster(t *testing.T, logger *zap.Logger, binary string, s scenario, logDir string) (*cluster, error) {
+	var w *witness
+	if s.witnessBinary != "" {
+		var err error
+		if w, err = startWitness(t, logger, s.witnessBinary, logDir); err != nil {
+			return nil, err
+		}
+	}
 	// Almadia takes etcd's command line when it is called by that name.
 	e2e.BinPath.Etcd = filepath.Join(t.TempDir(), "etcd")
 	if err := os.Symlink(binary, e2e.BinPath.Etcd); err != nil {
@@ -63,17 +72,27 @@ func startCluster(t *testing.T, logger *zap.Logger, binary string, s scenario, l
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{EtcdProcessCluster: processes, t: t, logger: logger}
+	c := &cluster{EtcdProcessCluster: processes, t: t, logger: logger, witness: w}
 	t.Cleanup(c.close)
 	for i, member := range c.Procs {
-		configure(member.Config(), s, filepath.Join(logDir, fmt.Sprintf("member-%d.log", i)))
+		c.logFiles = append(c.logFiles, filepath.Join(logDir, fmt.Sprintf("member-%d.log", i)))
+		configure(member.Config(), s, c.logFiles[i])
+		if w != nil {
+			member.Config().Args = append(member.Config().Args, w.flag)
+		}
 		memberClient, err := clientv3.New(clientv3.Config{Endpoints: member.EndpointsGRPC(), Logger: zap.NewNop()})
 		if err != nil {
 			return nil, err
 		}
 		c.clients = append(c.clients, memberClient)
 	}
-	return c, c.perform(t.Context(), "the first start", func(ctx context.Context, c *cluster) error { return start(ctx, c.Procs...) })
+	err = c.perform(t.Context(), "the first start", func(ctx context.Context, c *cluster) error { return start(ctx, c.Procs...) })
+	if err == nil && w != nil {
+		for _, member := range c.Procs {
+			go discardErrors(member.PeerProxy())
+		}
+	}
+	return c, err
 }
 
 func configure(member *e2e.EtcdServerProcessConfig, s scenario, logFile string) {
@@ -115,6 +134,7 @@ func (c *cluster) close() {
 
 // perform runs one step. It returns a violation if a member exits instead of starting.
 func (c *cluster) perform(ctx context.Context, name string, step func(context.Context, *cluster) error) error {
+	c.logger.Info("starting a step", zap.String("step", name))
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	err := step(ctx, c)
@@ -189,8 +209,12 @@ func (c *cluster) awaitWrites(ctx context.Context, count int64) error {
 
 // awaitDiskReads proves that the tiny memory budget had its effect.
 func (c *cluster) awaitDiskReads(ctx context.Context) error {
-	return c.poll(ctx, "values to be read from disk", func(ctx context.Context) error {
-		request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.Procs[0].Config().ClientURL+"/metrics", nil)
+	return c.awaitMetric(ctx, "values to be read from disk", c.Procs[0], blocksWereRead)
+}
+
+func (c *cluster) awaitMetric(ctx context.Context, goal string, member e2e.EtcdProcess, pattern *regexp.Regexp) error {
+	return c.poll(ctx, goal, func(ctx context.Context) error {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, member.Config().ClientURL+"/metrics", nil)
 		if err != nil {
 			return err
 		}
@@ -199,10 +223,10 @@ func (c *cluster) awaitDiskReads(ctx context.Context) error {
 			return err
 		}
 		defer response.Body.Close()
-		if metrics, err := io.ReadAll(response.Body); err != nil || blocksWereRead.Match(metrics) {
+		if metrics, err := io.ReadAll(response.Body); err != nil || pattern.Match(metrics) {
 			return err
 		}
-		return errors.New("almadia_store_blocks_read_total is 0")
+		return fmt.Errorf("no metric matches %s", pattern)
 	})
 }
 

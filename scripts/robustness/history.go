@@ -15,6 +15,8 @@ const expiriesFile = "expiries.json"
 type history struct {
 	reports  []report.ClientReport
 	expiries []expiry
+	// How often one of a pair became the sole voter. It is not saved.
+	takeovers int
 }
 
 // save writes the clients' reports in the format of etcd's suite, and the expiries into a file of their own.

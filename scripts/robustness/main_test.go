@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -28,6 +29,7 @@ var (
 	full    = flag.Bool("full", false, "run all combinations")
 	saved   = flag.String("history", "", "the history of a failed run, for TestSavedHistory")
 	plant   = flag.Bool("plant", false, "report the planted lost write as a real one")
+	pairFor = flag.Duration("pair", 0, "TestPair starts runs for this long")
 
 	violated atomic.Bool
 )
@@ -59,6 +61,31 @@ func TestAlmadia(t *testing.T) {
 			_, err := run(t, *almadia, s)
 			require(t, err)
 		})
+	}
+}
+
+// TestPair runs two members, whose witness is in a real etcd.
+func TestPair(t *testing.T) {
+	if *pairFor <= 0 {
+		t.Skip("no -pair was given")
+	}
+	rng := rand.New(rand.NewPCG(*seed, 0))
+	var runs, faults, takeovers int
+	end := time.Now().Add(*pairFor)
+	for number := 0; number == 0 || time.Now().Before(end) && !violated.Load(); number++ {
+		s := pairScenario(rng, *etcd)
+		t.Run(fmt.Sprintf("%d,%s", number, s.workload.name), func(t *testing.T) {
+			runs++
+			t.Log(s)
+			h, err := run(t, *almadia, s)
+			require(t, err)
+			faults, takeovers = faults+len(s.faults), takeovers+h.takeovers
+		})
+	}
+	t.Logf("%d runs; those that passed had %d faults and %d takeovers", runs, faults, takeovers)
+	// On a busy machine, an outage can end before its takeover.
+	if needed := max(runs, 1) * (len(pairFaults) - 1); takeovers < needed {
+		require(t, fmt.Errorf("too few takeovers: %d instead of at least %d", takeovers, needed))
 	}
 }
 
@@ -108,6 +135,7 @@ func run(t *testing.T, binary string, s scenario) (history, error) {
 		return history{}, fmt.Errorf("failed to start the cluster: %w", err)
 	}
 	h, runErr := record(c, s)
+	h.takeovers = c.takeoverCount()
 	t.Cleanup(func() {
 		if !t.Failed() {
 			return

@@ -2,6 +2,7 @@
 # Runs etcd's robustness suite against Almadia. See docs/internals/robustness.md.
 #
 #   scripts/robustness/run.sh [SEED [TEST-FLAG...]]     for example: run.sh 7 -test.run 'TestAlmadia/KillAll'
+#   scripts/robustness/run.sh SEED -test.run TestPair -pair 30m      two members and a witness
 #
 #   ALMADIA=FILE            the binary (default: target/debug/almadia)
 #   ALMADIA_ETCD_BIN=FILE   etcd 3.7 for the control run (default: built by scripts/build-etcd.sh)

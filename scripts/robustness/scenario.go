@@ -14,6 +14,8 @@ type scenario struct {
 	members      int
 	tinyMemory   bool
 	noCompaction bool
+	// The store of the witness, if the members have one.
+	witnessBinary string
 }
 
 type workload struct {
@@ -43,7 +45,9 @@ func (s scenario) profile() traffic.Profile {
 	rate := s.workload.rate
 	// The run waits for a number of writes around each fault instead, however long a slow machine needs for them.
 	rate.MinimalQPS = 0
-	profile := traffic.Profile{KeyValue: &rate, Watch: &traffic.WatchDefault}
+	watch := traffic.WatchDefault
+	watch.MemberClientCount, watch.ClusterClientCount = rate.MemberClientCount, rate.ClusterClientCount
+	profile := traffic.Profile{KeyValue: &rate, Watch: &watch}
 	if !s.noCompaction {
 		profile.Compaction = &traffic.CompactionDefault
 	}
