@@ -69,6 +69,19 @@ refused "is not empty" "${three[@]}" --out "$work/clean"
 generate "${three[@]}" --image localhost/almadia/etcd:latest --out "$work/latest" 2>&1 | grep -F "kubeadm upgrade will reject" >/dev/null || fail "no warning for the tag latest"
 
 image=()
+pair=(a=10.0.0.1 b=10.0.0.2 --witness 'etcd://10.0.1.1:2379,10.0.1.2:2379/site')
+refused "without a witness" 10.0.0.{1,2}
+refused "only to 2 masters" "${pair[@]}" 10.0.0.3
+for url in bucket/site etcd://root:hunter2@central/site $'s3://a/b\nETCD_NAME=c'; do refused "--witness is invalid" "${pair[@]}" --witness "$url"; done
+for host in 10.0.0.2 10.0.0.100 B localhost; do refused "is on a master" "${pair[@]}" --witness "etcd://central:2379,$host:2379/site"; done
+refused "requires keepalived" "${pair[@]}" --failover pacemaker
+refused "requires an external store" "${pair[@]}" --store stacked
+generate "${pair[@]}" --out "$work/pair" >/dev/null
+for file in "$work"/pair/{a,b}/etc/default/almadia; do
+    grep -qxF "ALMADIA_WITNESS=${pair[3]}" "$file" || fail "$file lacks the witness"
+    [ "$(stat -c %a "$file")" = 600 ] || fail "others could read the credentials in $file"
+done
+
 refused "openssl was not found" "${three[@]}" --distribution k3s
 rm "$work/bin/kubeadm"
 ln -s "$(command -v openssl)" "$work/bin/"
@@ -86,13 +99,14 @@ assert found == [{"pcmk_host_list": name, "ip": f"10.0.1.{host}", "password": "<
 PYTHON
 if grep -riE 'insecure|skip-verify|verify none' "$work/clean" "$work/k3s"; then fail "a check is turned off"; fi
 
-for directory in clean k3s; do
+for directory in clean pair k3s; do
     values=(deploy/control-plane/chart -f "$work/$directory/monitoring.yaml" --set access.type=Ingress --set access.host=grafana.example)
     "$HELM" lint --strict --quiet "${values[@]}"
     "$HELM" template "${values[@]}" >"$work/$directory.yaml"
     "$HELM" template "${values[@]}" --show-only templates/rules.yaml | sed '1,/^spec:/d' >"$work/rules.yaml"
     promtool check rules "$work/rules.yaml"
 done
+grep -q ControlPlaneStoreUnprotected "$work/pair.yaml" || fail "the chart does not monitor the witness"
 if grep -i corosync "$work/clean.yaml"; then fail "the chart monitors Corosync with keepalived"; fi
 for text in 10.0.0.3:9664 ControlPlaneCorosyncNoQuorum "Corosync votes"; do grep -qF "$text" "$work/k3s.yaml" || fail "the chart lacks $text with Pacemaker"; done
 if "$HELM" template "${values[@]}" --set failover=heartbeat &>/dev/null; then fail "the chart accepts an unknown failover"; fi

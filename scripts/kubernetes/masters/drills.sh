@@ -53,12 +53,15 @@ another_master() { printf '%s\n' "${masters[@]}" | grep -vx -m 1 "$(holders)"; }
 store_leader() { shell machine-1 'almadia status --cluster' | awk '/  leader  / { print $2 }'; }
 api_is_ready() { on "$1" curl --silent --fail --max-time 2 --cacert /etc/kubernetes/pki/ca.crt "https://10.88.0.1${1##*-}:6443/readyz"; }
 
+sees_all_servers() {
+    [ "$(on "$1" curl --silent http://127.0.0.1:8405/metrics | grep -cE '^haproxy_server_status.*"(api-servers|store)".*"UP"} 1')" = $((2 * ${#masters[@]})) ]
+}
+
 # Each balancer sees three API servers and three members, each master runs its controllers, and one holds the address.
 is_whole() {
     local machine
     for machine in "${masters[@]}"; do
-        [ "$(on "$machine" curl --silent http://127.0.0.1:8405/metrics | grep -cE '^haproxy_server_status.*"(api-servers|store)".*"UP"} 1')" = 6 ] &&
-            on "$machine" pgrep kube-scheduler && on "$machine" pgrep kube-controller || return
+        sees_all_servers "$machine" && on "$machine" pgrep kube-scheduler && on "$machine" pgrep kube-controller || return
     done
     [ "$failover" = keepalived ] || all_in_pacemaker || return
     [ "$(holders | wc -l)" = 1 ] && all_ready

@@ -25,6 +25,12 @@
     (printf `min by (master) (almadia_certificate_expiry_timestamp_seconds{%s}) - time() < %d * 86400` $store (int .Values.certificateDaysMin))
     "A certificate of the Almadia member on {{ $labels.master }} expires in {{ $value | humanizeDuration }}.")
 }}
+{{- if eq (len .Values.masters) 2 }}
+{{- $alerts = append $alerts
+  (list "StoreUnprotected" "warning" (printf `almadia_witness_state{%s, state=~"no_failover|degraded|waiting"} == 1` $store)
+    "The Almadia member on {{ $labels.master }} has the witness state {{ $labels.state }}.")
+}}
+{{- end }}
 {{- if eq (include "control-plane.failover" .) "pacemaker" }}
 {{- $corosync := `job="control-plane-corosync"` }}
 {{- $alerts = concat $alerts (list
