@@ -38,6 +38,7 @@ from kube_deleted import kube_deleted
 from large_archive import large_archive
 from large_snapshot import large_snapshot
 from lost_disks import lost_disks
+from pair import pair
 from restore_points import restore_points
 from retained_history import retained_history
 from tenants import tenants
@@ -57,7 +58,7 @@ SUITES: dict[str, Callable[[], None]] = {
     "latency": table(
         "Measures the latency of puts. ALMADIA_ETCDCTL_BIN names the etcdctl that takes snapshots.\n"
         "With PLOT_DIR, gnuplot draws latency against rate into that directory.",
-        latency.three_members, latency.one_member, latency.closed_loop, latency.background, deletion, tenants,
+        latency.three_members, latency.one_member, latency.closed_loop, latency.background, deletion, tenants, pair,
     ),
     "fairness": table(
         "Measures fairness under overload, quotas and `almadia du`. kubernetes/flood.py floods a real API server.",

@@ -95,11 +95,12 @@ def compare(
         for side in cell["sides"]:
             expect_no_failures(f"{title}: {workload}s", side["failures"])
         rate, other_rate = (side["figures"]["ops_per_second"] for side in cell["sides"])
+        p99, other_p99 = (side["figures"]["p99_ms"] or math.inf for side in cell["sides"])
         ratio, cpu_ratio = (cell["ratios"][name] or 0 for name in ("ops_per_second", "server_cpu_us_per_op"))
         yield Row(
             f"{title}: {workload}s",
             f"at least {goal:g}x",
-            f"{ratio:.2f}x ({rate:,.0f} against {other_rate:,.0f} a second)",
+            f"{ratio:.2f}x ({rate:,.0f} against {other_rate:,.0f} a second; p99 {p99:.1f} against {other_p99:.1f} ms)",
             f"members {cpu_ratio:.2f}x per request",
             f"all members {ours} against {theirs} MiB",
             ratio >= goal,
