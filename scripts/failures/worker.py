@@ -15,9 +15,18 @@ import lasting_scenarios
 import load_scenarios
 import member_scenarios
 import network_scenarios
+import pair_scenarios
 from testbed import Testbed
 
-MODULES = disk_scenarios, load_scenarios, network_scenarios, member_scenarios, lasting_scenarios, doctor_scenarios
+MODULES = (
+    disk_scenarios,
+    load_scenarios,
+    network_scenarios,
+    member_scenarios,
+    lasting_scenarios,
+    doctor_scenarios,
+    pair_scenarios,
+)
 SCENARIOS = {scenario.name: scenario for module in MODULES for scenario in module.SCENARIOS}
 
 
