@@ -326,14 +326,15 @@ def never_started(bed: Testbed) -> Results:
 
 
 def elections(bed: Testbed) -> Results:
-    """the leader is killed four times"""
+    """the leader freezes four times"""
     bed.start()
     doctor = begin(bed)[0]
     for _ in range(4):
         leader = bed.cluster.leader()
-        leader.kill()
+        leader.pause()
         bed.cluster.leader()
-        leader.start()
+        leader.resume()
+        bed.cluster.wait()
     yield doctor.names(("frequent_elections", None))
 
 
