@@ -257,7 +257,8 @@ def certificate(bed: Testbed) -> Results:
     files = bed.cluster.certificates or fail("the cluster has no certificates")
     doctor, _, follower, _ = begin(bed, f"--cacert={files.ca}")
     own = follower.root / "peer.crt"
-    sign = ["openssl", "x509", "-in", files.member_cert, "-CA", files.ca, "-CAkey", files.ca_key, "-days", "1"]
+    sign = ["openssl", "req", "-x509", "-key", files.member_key, "-CA", files.ca, "-CAkey", files.ca_key, "-days", "1"]
+    sign += ["-subj", "/O=members", "-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName=IP:{LOOPBACK}"]
     subprocess.run([*map(str, sign), "-out", str(own)], check=True, env=os.environ | shifted_clock("-2d"))
     follower.kill()
     follower.command.append(f"--peer-cert-file={own}")
