@@ -375,6 +375,12 @@ impl Cluster {
         }
     }
 
+    /// Makes the next call begin with the member after the one that responded last.
+    pub(crate) fn skip_last_member(&self) {
+        let mut last = self.last.lock().expect("no panic holds it");
+        *last = ((last.0 + 1) % self.addresses.len(), None);
+    }
+
     /// Invalidates the token so that the next call logs in again. Returns false if there are no credentials.
     pub fn forget_token(&self) -> bool {
         self.login.as_deref().map(Login::forget).is_some()

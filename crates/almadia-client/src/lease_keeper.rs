@@ -117,11 +117,17 @@ impl KeepAliveStream {
         alive_until: &mut Option<Instant>,
         renewed: &mut impl FnMut(LeaseKeepAliveResponse) -> Result<(), CommandError>,
     ) -> Option<CommandError> {
+        let mut limit = cluster.timeout();
         loop {
-            let answer = match timeout(cluster.timeout(), self.answers.message()).await {
+            let left = alive_until.map_or(limit, |end| end.saturating_duration_since(Instant::now()));
+            let answer = match timeout(limit.min(left), self.answers.message()).await {
                 Ok(Ok(Some(answer))) => answer,
                 Ok(Err(status)) => return cluster.end_of_stream(&status),
-                Ok(Ok(None)) | Err(_) => return None,
+                Ok(Ok(None)) => return None,
+                Err(_) => {
+                    cluster.skip_last_member();
+                    return None;
+                }
             };
             if answer.ttl <= 0 {
                 return Some(CommandError::NotFound(format!(
@@ -133,7 +139,10 @@ impl KeepAliveStream {
             if let Err(error) = renewed(answer) {
                 return Some(error);
             }
-            sleep(seconds(ttl) / RENEWALS_PER_LIFETIME).await;
+            // If this member freezes, another one still has a whole interval.
+            let interval = seconds(ttl) / RENEWALS_PER_LIFETIME;
+            limit = limit.min(interval);
+            sleep(interval).await;
             self.asked_at = Instant::now();
             if self.asking.send(LeaseKeepAliveRequest { id }).await.is_err() {
                 return None;

@@ -4,6 +4,7 @@ use super::{almadia, done, json, outcome, refused};
 use crate::client::process::RunningProcess;
 use almadia_etcd::proto::etcdserverpb::LeaseKeepAliveRequest;
 use almadia_test_server::FakeMember;
+use tokio::net::{TcpListener, TcpStream};
 
 fn renewals(member: &FakeMember, id: i64) -> usize {
     let requests = member.requests::<LeaseKeepAliveRequest>("LeaseKeepAlive");
@@ -72,4 +73,28 @@ fn keep_alive_survives_member_failure() {
         code == 4 && complaint.contains("lease 5c not found"),
         "{complaint}"
     );
+}
+
+#[test]
+fn keep_alive_leaves_a_frozen_member_before_the_lease_ends() {
+    let member = FakeMember::start();
+    done(&member, &["lease", "grant", "18", "--id", "5b"]);
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+    let (proxy, target) = (listener.local_addr().unwrap().to_string(), member.address.clone());
+    let (freeze, frozen) = tokio::sync::oneshot::channel::<()>();
+    runtime.spawn(async move {
+        let (mut client, _) = listener.accept().await.unwrap();
+        let mut server = TcpStream::connect(target).await.unwrap();
+        tokio::select! {
+            _ = tokio::io::copy_bidirectional(&mut client, &mut server) => {}
+            _ = frozen => std::future::pending().await,
+        }
+    });
+    let words = ["lease", "keep-alive", "5b", "--timeout", "60s"];
+    let mut keeping = RunningProcess::start(&[&proxy, &member.address], &words);
+    let renewed = keeping.line();
+    drop(freeze);
+    assert_eq!(keeping.line(), renewed);
+    assert_eq!(keeping.interrupt().2, 0);
 }
