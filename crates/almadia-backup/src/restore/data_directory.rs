@@ -112,6 +112,12 @@ fn restore_copy(
         identity.member,
         includes_unconfirmed,
     )?;
+    if recovered.may_be_stale {
+        tell_line(
+            "almadia: warning: this member's peer may have taken over and accepted later writes; export its data directory \
+             too, and use the file with the higher revision",
+        );
+    }
     let view = recovered.store.publish();
     let source = ArchiveSource::new(recovered.files.snapshot(&view)?);
     // The restore builds its own index.

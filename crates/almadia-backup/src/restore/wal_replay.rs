@@ -24,6 +24,8 @@ pub(super) struct RecoveredStore {
     pub(super) store: Store,
     /// The number of commands that were not applied, because they are not known to be committed.
     pub(super) omitted_count: u64,
+    /// The member is one of a pair with a witness, and its peer may have continued alone.
+    pub(super) may_be_stale: bool,
 }
 
 impl RecoveredStore {
@@ -50,6 +52,7 @@ impl RecoveredStore {
             files,
             store,
             omitted_count: 0,
+            may_be_stale: false,
         };
         let [committed, last] = [log.committed, log.last].map(|id| id.map_or(LogIndex(0), |id| id.index));
         while read < last {
@@ -81,6 +84,8 @@ impl RecoveredStore {
         if membership.voters.is_empty() {
             return Err(unusable("the member has never received data from its cluster"));
         }
+        let has_witness = membership.members.iter().any(|member| member.witness != 0);
+        recovered.may_be_stale = has_witness && !is_sole_voter(&membership, own);
         Ok(recovered)
     }
 
