@@ -58,7 +58,13 @@ pub async fn run_as(
     let addresses = fan_out::addresses(&arguments.each, cluster).await?;
     let mut asked = fan_out::ask_as(cluster, addresses, read_key).await;
     crate::witness_probe::explain_all(&mut asked).await;
-    fan_out::somebody_unless_etcdctl(&asked)?;
+    fan_out::somebody_unless_etcdctl(&asked).map_err(|error| match error {
+        // The read waits for a quorum, so the endpoint may well be right.
+        CommandError::Unreachable { endpoints, reason } if reason.starts_with(crate::dial::NO_RESPONSE) => {
+            CommandError::NotServed { endpoints, reason }
+        }
+        other => other,
+    })?;
     let alarms = alarms(&mut asked, cluster).await?;
     let mut report = render(&asked, &alarms);
     if !matches!(output, Output::Etcdctl(_)) {

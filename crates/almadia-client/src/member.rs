@@ -133,6 +133,9 @@ async fn add(arguments: &MemberAddArguments, cluster: &Cluster) -> Result<Report
             "also pass its TLS flags (--peer-cert-file, --cert-file and so on), as on the other members\n",
         );
     }
+    if crate::witness_probe::is_configured(cluster).await {
+        text.push_str("also pass --witness and its credentials, as on the other members\n");
+    }
     let json = json!({
         "member": member_json(&member),
         "initial_cluster": member_start::initial_cluster(&answer.members, &member, &arguments.name),

@@ -1,11 +1,14 @@
-//! Finds out whether a leaderless member waits for a peer that has taken over.
+//! Finds out whether a member has a witness, and for which peer it waits.
 //!
 //! Its gRPC errors must be etcd's, and a login needs a leader, so only its readiness check has the reason.
 
 use std::time::Duration;
 
+use almadia_proto::almadia_v1::MemberHealthRequest;
+use almadia_proto::almadia_v1::member_health_client::MemberHealthClient;
 use futures_util::future::join_all;
 
+use crate::cluster::{Cluster, RetryPolicy};
 use crate::fan_out::EndpointResponse;
 use crate::global::Address;
 use crate::startup_probe;
@@ -15,6 +18,17 @@ const PROBE_MAX: Duration = Duration::from_millis(300);
 
 /// Maximum response size to read. The reason is a single line.
 const RESPONSE_BYTES_MAX: u64 = 4096;
+
+/// Returns whether the member that responded last has `--witness`, or false if it does not tell promptly.
+pub(crate) async fn is_configured(cluster: &Cluster) -> bool {
+    let get = |connection| async move {
+        MemberHealthClient::new(connection)
+            .get(MemberHealthRequest::default())
+            .await
+    };
+    let health = tokio::time::timeout(PROBE_MAX, Box::pin(cluster.call(RetryPolicy::Freely, get))).await;
+    matches!(health, Ok(Ok(health)) if !health.get_ref().witness_state.is_empty())
+}
 
 /// Appends the awaited peer, if any, to a member's error.
 pub(crate) async fn explain(address: &Address, error: &mut String) {
