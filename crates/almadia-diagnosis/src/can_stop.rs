@@ -92,7 +92,17 @@ fn judge(
             cluster.voter_count()
         )
     };
-    if healthy.len() >= cluster.survivors_needed() {
+    let tested = healthy
+        .iter()
+        .filter(|member| member.facts.inspection_error.is_empty());
+    let lacks_tests = tested.count() < cluster.survivors_needed()
+        && findings.iter().any(|finding| finding.kind == "not_inspected");
+    if healthy.len() >= cluster.survivors_needed() && lacks_tests {
+        Err(
+            "the other members' disks and links were not tested; to accept that, add --ignore not_inspected"
+                .to_owned(),
+        )
+    } else if healthy.len() >= cluster.survivors_needed() {
         Ok(format!("{need}, and these are healthy: {}", names(healthy)))
     } else if unhealthy.is_empty() {
         Err(need)

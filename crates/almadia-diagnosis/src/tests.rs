@@ -233,7 +233,8 @@ fn stopped_member_explains_its_links_and_its_name() {
 fn quorum_never_relies_on_a_member_that_did_not_report() {
     let mut facts = healthy();
     facts.members[2].inspection_error = "an earlier release".to_owned();
-    check(&facts, "not_inspected?", "abc");
+    check(&facts, "not_inspected?", "c");
+    assert!(can_stop(&facts, &[], "a").unwrap().is_safe);
     facts.members[2].inspection_error = "timed out waiting for a response".to_owned();
     check(&facts, "not_inspected?", "c");
     stop(&mut facts, 2, "");
@@ -290,6 +291,13 @@ fn remedy_for_lost_data_depends_on_cluster_and_quotes_names() {
     facts.leader_view = None;
     facts.members.iter_mut().for_each(|member| member.metrics.clear());
     assert!(findings(&facts)[0].advice.ends_with("needs a quorum"));
+}
+
+#[test]
+fn wiped_sole_voter_cannot_be_replaced() {
+    let mut facts = pair(["down", "waiting"], "");
+    stop(&mut facts, 0, "expected member a, found member d a");
+    assert!(findings(&facts)[1].advice.contains("--force-new-cluster"));
 }
 
 #[test]

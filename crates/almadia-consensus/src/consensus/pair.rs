@@ -4,6 +4,7 @@ use super::Consensus;
 use crate::witness::{Witness, WitnessDependencies, WitnessOptions};
 use almadia_witness::WitnessStatus;
 use std::sync::Arc;
+use std::time::Duration;
 
 impl Consensus {
     /// Returns whether this member was started with a witness.
@@ -14,6 +15,13 @@ impl Consensus {
     /// Returns the status of the witness, if this member has one.
     pub fn witness_status(&self) -> Option<WitnessStatus> {
         Some(self.witness.as_ref()?.status())
+    }
+
+    /// Reads the witness's record within `limit`, so that the status is current.
+    pub async fn probe_witness(&self, limit: Duration) {
+        if let Some(witness) = &self.witness {
+            witness.probe(limit).await;
+        }
     }
 
     /// Runs the leadership `transfer` of a stopping member. One of a pair then lets its peer take over.

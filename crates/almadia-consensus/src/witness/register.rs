@@ -63,6 +63,14 @@ impl Register {
         read.map(|(record, version)| VersionedRecord { record, version })
     }
 
+    /// Updates the observations within `limit`.
+    pub(super) async fn probe(&self, id: u64, limit: Duration) {
+        if tokio::time::timeout(limit, self.read(id)).await.is_err() {
+            let late = RecordError::Unreachable(format!("no response within {limit:?}"));
+            self.observations().read = Some((id, Err(late)));
+        }
+    }
+
     /// Returns true only if the record was certainly written.
     pub(super) async fn write(&self, id: u64, record: Record, expected: Option<String>) -> bool {
         let request = self

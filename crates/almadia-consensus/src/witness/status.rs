@@ -23,6 +23,12 @@ impl Witness {
         )
     }
 
+    pub(crate) async fn probe(&self, limit: Duration) {
+        if let Some(id) = self.local().claimant.role.witness() {
+            self.register.probe(id, limit).await;
+        }
+    }
+
     pub(super) async fn report_status(&self) {
         let mut ticks = self.parts.ticker.ticks(TICK);
         let (mut persisted, mut logged, mut current) = (None, None, (None, Instant::now()));

@@ -47,6 +47,9 @@ pub(super) fn empty_data_directory(cluster: &ClusterState<'_>, member: &MemberSt
             ))
     };
     Some(match cluster.leader_view() {
+        None if !cluster.has_leader() && cluster.has_sole_voter() => finding(
+            "restore a backup, or start its peer with --force-new-cluster, which loses every write since the takeover",
+        ),
         None if !cluster.has_leader() => {
             finding("start the other members, because a replacement needs a quorum")
         }

@@ -83,9 +83,10 @@ pub(super) fn no_failover(cluster: &ClusterState<'_>) -> Option<Finding> {
     reasons.dedup();
     let message = format!("the cluster has no failover: {}", reasons.join("; "));
     (!reasons.is_empty()).then(|| Finding::new(Problem, "witness_no_failover", message).advise(match cluster.has_leader() {
-        true => "stop no member. Two voters need the same --witness, and 'almadia witness check' must pass on both machines",
-        false => "restore the other member or the witness. That member may have taken over, and --force-new-cluster \
-                  would then lose every write since the takeover",
+        true => "two voters need the same --witness, and 'almadia witness check' must pass on both machines. Until then, \
+                 the cluster may serve nothing while a member restarts",
+        false => "start the other member, or make the witness reachable; never restore its record from a backup. That \
+                  member may have taken over, and --force-new-cluster would then lose every write since the takeover",
     }))
 }
 

@@ -18,6 +18,9 @@ use tokio::time::{Instant, timeout};
 /// A link fails its test if a new connection has no response after this time.
 const LINK_TEST_MAX: Duration = Duration::from_secs(2);
 
+/// The same for the witness. An etcd store reports its own cause a little earlier.
+const WITNESS_TEST_MAX: Duration = Duration::from_millis(2500);
+
 /// Number of the busiest prefixes, keys and clients for each measure.
 const ACTIVITY_ROWS: usize = 10;
 
@@ -118,7 +121,8 @@ impl<B: Backend> ServiceContext<B> {
         let mut peers = status.members;
         peers.retain(|peer| peer.id != status.member && (peer.votes || status.is_leader));
         let links = join_all(peers.iter().map(|peer| test_link(inspector, peer)));
-        let (links, host) = tokio::join!(links, inspector.host(peers.clone()));
+        let witness = inspector.test_witness(WITNESS_TEST_MAX);
+        let (links, host, ()) = tokio::join!(links, inspector.host(peers.clone()), witness);
         let events = inspector.events().into_iter().map(|event| {
             message!(pb::MemberEvent {
                 age_ms: event.age_ms,

@@ -52,6 +52,11 @@ impl MemberInspector {
         self.0.inner.overview.host_inspector.get()?(peers).await
     }
 
+    /// Updates [`Member::witness_status`] within `limit`.
+    pub async fn test_witness(&self, limit: Duration) {
+        self.0.consensus().probe_witness(limit).await;
+    }
+
     /// Returns the whole event log, oldest first.
     pub fn events(&self) -> Vec<ReportedEvent> {
         self.0.reported_events(0, crate::event_log::EVENTS_MAX)

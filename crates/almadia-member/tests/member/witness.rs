@@ -146,6 +146,8 @@ async fn flapping_peer_is_promoted_ever_later() {
 async fn healthy_pair_needs_no_witness_and_replaces_a_lost_record() {
     let (pair, leader, follower) = Pair::start(true).await;
     pair.store.set_down(true);
+    leader.inspector().test_witness(SECOND).await;
+    assert_eq!(state(&leader).name(), "no_failover");
     reports(&follower, "cannot use the witness memory://one: no response").await;
     leader.move_leader(follower.id()).await.unwrap();
     writes_within(&leader, SECOND / 4).await;
