@@ -11,6 +11,7 @@ from lib.outcome import fail
 ROOT = Path(__file__).resolve().parents[2]
 # Every other page of docs/operating is checked, so a new page is checked by default.
 UNCHECKED_PAGES = {
+    "doctor": "diagnosis; the doctor-* scenarios of scripts/failures run its commands",
     "failure-modes": "measurements",
     "kubernetes": "needs Kubernetes",
     "large-clusters": "scaling reads, mostly on Kubernetes",
