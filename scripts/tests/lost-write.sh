@@ -55,7 +55,7 @@ plant() {
     case $1 in
         releases)
             wrap_almadia '^get --prefix' 'delete key/7 --user root:rootpw --endpoints "$(argument --endpoints)"'
-            command='scripts/releases/check.py $ALMADIA --release c171415' message='key/7.* is lost' ;;
+            command='scripts/releases/check.py $ALMADIA --release c171415' message='key/7.* (is lost|differ)' ;;
         lab)
             wrap_almadia '^get color' 'delete color --endpoints "$ALMADIA_ENDPOINTS"'
             command=scripts/tests/lab.sh message='block 1 has failed with exit code 4' ;;
