@@ -24,7 +24,7 @@ const PROTECTED_MS: u64 = 200;
 #[derive(Default)]
 struct Obligation {
     unprotected_at_ms: u64,
-    /// The member's term when it last reported protection, and the creation time of the record.
+    /// The member's applied term when it last reported protection, and the creation time of the record.
     promise: Option<(Term, u64)>,
     /// The time by which the member has recovered from its own faults.
     recovered_at_ms: u64,
@@ -82,7 +82,7 @@ impl FailoverChecker {
             if let (Some((limit_ms, since_ms)), Some(_)) = (obligation.peer_failure, obligation.promise)
                 && now_ms > obligation.recovered_at_ms.max(since_ms + limit_ms)
             {
-                let status = host.member().and_then(|member| member.witness_status());
+                let status = super::state_of(host);
                 return Err(format!(
                     "m{} has not taken over from a peer that failed at {since_ms} ms: {status:?}",
                     host.index
@@ -101,10 +101,10 @@ impl Obligation {
         if member.is_none() || store.faults.contains_key(&host.index) {
             self.recovered_at_ms = now_ms + RECOVERY_MS;
         }
-        match member.filter(reports_protection) {
+        match member.filter(|_| reports_protection(host)) {
             None => self.unprotected_at_ms = now_ms,
             Some(_) if now_ms < self.unprotected_at_ms + PROTECTED_MS => {}
-            Some(member) => self.promise = Some(member.standing().borrow().term).zip(store.created_at_ms),
+            Some(member) => self.promise = Some(member.view().applied().1).zip(store.created_at_ms),
         }
         self.promise.take_if(|(term, created_at_ms)| {
             let is_superseded = store
@@ -133,15 +133,17 @@ fn is_of_pair(member: &Member) -> bool {
     member.members().iter().filter(|one| !one.is_learner).count() == 2
 }
 
-fn reports_protection(member: &Member) -> bool {
-    member
-        .witness_status()
-        .is_none_or(|status| status.state == WitnessState::Protected)
+fn reports_protection(host: &Host) -> bool {
+    super::state_of(host).is_none_or(|state| state == WitnessState::Protected)
 }
 
 /// Whether a cluster that can use a witness reports protection.
 pub(crate) fn is_protected(world: &World) -> bool {
-    let mut members = world.hosts.iter().filter_map(Host::member);
-    world.hosts.iter().any(Host::holds_version)
-        || members.all(|member| reports_protection(&member) || member.is_learner() || !is_of_pair(&member))
+    let must_be = |host: &&Host| {
+        host.member()
+            .is_some_and(|member| !member.is_learner() && is_of_pair(&member))
+    };
+    world.witness.is_none()
+        || world.hosts.iter().any(Host::holds_version)
+        || world.hosts.iter().filter(must_be).all(reports_protection)
 }

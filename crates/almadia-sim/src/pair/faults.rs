@@ -167,7 +167,11 @@ impl WitnessFaults {
     /// Returns the step that the member has just reached. Its write to the WAL may not be synced yet.
     fn new_step(&mut self, witness: &SimWitness, host: &Host) -> Option<&'static str> {
         let (member, vote) = (host.member()?, host.wal()?.vote()?);
-        let is_degraded = matches!(member.witness_status()?.state, WitnessState::Degraded(_));
+        let before = self.progress.entry(host.index).or_default();
+        let is_degraded = match super::state_of(host)? {
+            WitnessState::Waiting(_) => before.is_degraded,
+            state => matches!(state, WitnessState::Degraded(_)),
+        };
         let claim = witness.state().claim.filter(|(_, holder)| *holder == member.id());
         let now = TakeoverProgress {
             fenced_in: if vote.member == WITNESS {
@@ -179,7 +183,6 @@ impl WitnessFaults {
             is_degraded,
             is_elected: is_degraded && member.standing().borrow().leading,
         };
-        let before = self.progress.entry(host.index).or_default();
         let steps = [
             (now.fenced_in > before.fenced_in, "aimed at the fence"),
             (now.claimed_in > before.claimed_in, "aimed at the claim"),

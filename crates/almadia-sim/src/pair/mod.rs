@@ -8,5 +8,15 @@ pub(crate) use failover::{FailoverChecker, is_protected};
 pub(crate) use faults::{WitnessFaults, draw_plan};
 pub(crate) use store::SimWitness;
 
+use crate::world::host::Host;
+use almadia_member::WitnessState;
+
 /// The seeds of pairs.
 pub(crate) const SEEDS: std::ops::Range<u64> = 2_000_000_000_000..2_000_001_000_000;
+
+/// Returns the state that a running member reports. It depends on the clock of the member's runtime.
+fn state_of(host: &Host) -> Option<WitnessState> {
+    let runtime = host.runtime()?;
+    let _clock = runtime.enter();
+    Some(host.member()?.witness_status()?.state)
+}
