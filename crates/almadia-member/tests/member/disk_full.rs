@@ -224,6 +224,9 @@ async fn full_follower_disk_does_not_affect_other_members() {
         assert!(written < 2_000, "the follower's log never gets full");
     }
     until("the follower checks its disk", || full.status().no_space).await;
+    // Until its next health check, it counts as merely low on space, and forwards writes.
+    let is_full = || full.health().problem == Some(almadia_member::HealthProblem::DiskFull);
+    until("the follower checks its health", is_full).await;
     let refused = full.propose(put("refused", "2")).await.unwrap_err();
     assert!(matches!(refused, ProposeError::NoSpace), "{refused}");
 
