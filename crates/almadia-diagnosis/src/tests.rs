@@ -1,5 +1,7 @@
 //! Tests the rules on a cluster of three members, and compares them with the documentation.
 
+use std::sync::LazyLock;
+
 use almadia_proto::almadia_v1::{
     Activity, ClusterFacts, ClusterMember, ClusterResponse, HostFacts, LinkTest, LookupFailure, MemberEvent,
     MemberFacts, MemberHealthResponse, TopResponse,
@@ -11,9 +13,13 @@ use crate::thresholds::*;
 use crate::{Severity, can_stop, failure_tolerance, findings, metric_samples};
 
 const ALERTS: &str = include_str!("../../../deploy/monitoring/almadia.rules.yaml");
-const RUNBOOKS: &str = include_str!("../../../docs/operating/runbooks.md");
-const MANUAL: &str = include_str!("../../../docs/operating/doctor.md");
+static RUNBOOKS: LazyLock<String> = LazyLock::new(|| page("runbooks"));
+static MANUAL: LazyLock<String> = LazyLock::new(|| page("doctor"));
 const IDS: [u64; 3] = [0xa, 0xb, 0xc];
+
+fn page(name: &str) -> String {
+    std::fs::read_to_string(format!("../../docs/operating/{name}.md")).unwrap()
+}
 
 /// Members a, b and c at second 1,000,000. The leader is a.
 fn healthy() -> ClusterFacts {
@@ -364,7 +370,7 @@ fn thresholds_agree_with_alerts_and_runbooks() {
         let section = |text: &'static str, start| text.split(start).find(|part| part.starts_with(&format!("Almadia{alert}\n"))).unwrap();
         let row = MANUAL.lines().find(|line| line.contains(&format!("#almadia{})", alert.to_lowercase()))).unwrap();
         assert!(section(ALERTS, "- alert: ").contains(&condition), "{alert}: {condition}");
-        for text in [section(RUNBOOKS, "## "), row] {
+        for text in [section(&RUNBOOKS, "## "), row] {
             assert!(text.contains(&format!(" {prose}")), "{prose} is not in: {text}");
         }
     }
