@@ -122,8 +122,4 @@ static_containers() {
 }
 
 # mixed_cluster RELEASE: members of that release together with this one's.
-mixed_cluster() {
-    local old
-    old=$(scripts/releases/build.sh "$1")
-    scripts/releases/check.py "$ALMADIA" --old "$old" --release "$1"
-}
+mixed_cluster() { scripts/releases/upgrade.sh "$1" "$ALMADIA"; }

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Tries what is in target/dist by the steps of docs/install.md: the archives, the package in a fresh Debian under systemd, and image and
 # chart through a registry. Needs root. Exit code 3: it cannot be tried here.
+#
+#   UPGRADE_FROM=COMMIT   also upgrade a cluster of that release to the binary of the Debian package
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source scripts/lib/tools.sh
@@ -97,7 +99,13 @@ check_registry() {
     "$helm" template archive "$dist"/almadia-beside-etcd-*.tgz >/dev/null || fail "the chart that archives etcd"
 }
 
+check_upgrade() {
+    dpkg-deb --extract "$dist"/almadia_*_"$(dpkg --print-architecture)".deb "$work/package"
+    scripts/releases/upgrade.sh "$UPGRADE_FROM" "$work/package/usr/bin/almadia"
+}
+
 check_archives
+[ -z "${UPGRADE_FROM:-}" ] || check_upgrade
 check_registry
 check_package
 echo "dist: all hold"

@@ -3,6 +3,8 @@
 # The builds are not optimised, which makes them three times as quick.
 #
 #   from-sources.sh [cargo] [docker] [podman]   default: all
+#   UPGRADE_FROM=COMMIT                         also upgrade a cluster of that release to the binary that Cargo installs
+#   OPTIMIZE=1                                  keep the release profile, so that CARGO_TARGET_DIR can supply dependencies
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source scripts/lib/tools.sh
@@ -17,12 +19,13 @@ clean_up() {
     rm -rf "$work"
 }
 trap clean_up EXIT
-export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off
+[ "${OPTIMIZE:-0}" = 1 ] || export CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off
 
 with_cargo() {
     cargo install --locked --git "file://$PWD" --rev "$(git rev-parse HEAD)" --root "$work/root" almadia >"$work/log" 2>&1 || fail "cargo install"
     mkdir "$work/empty"
     env -C "$work/empty" "$work/root/bin/almadia" demo >"$work/log" 2>&1 || fail "demo"
+    [ -z "${UPGRADE_FROM:-}" ] || scripts/releases/upgrade.sh "$UPGRADE_FROM" "$work/root/bin/almadia"
 }
 
 need_rust_image() {
