@@ -1,4 +1,4 @@
-# Publishes a release for a tag such as v0.3.0. This workflow has never run; `cargo xtask dist`, which does its work, has.
+# Publishes a release for a tag such as v0.4.0. This workflow has never run; `cargo xtask dist`, which does its work, has.
 name: release
 on:
   push:

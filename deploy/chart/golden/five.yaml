@@ -8,8 +8,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -44,8 +44,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   maxUnavailable: 1
   selector:
@@ -63,8 +63,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 # Pods that need the token request it in their own spec.
 automountServiceAccountToken: false
 ---
@@ -78,8 +78,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 data:
   # Number of members that bootstrap the cluster; read only when a member starts without data.
   cluster-size: "3"
@@ -97,8 +97,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -125,8 +125,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
   
   annotations:
     example.com/internal: "true"
@@ -155,10 +155,10 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
   annotations:
-    almadia/pod-checksum: sha256-0dc8a2dfbe14259b
+    almadia/pod-checksum: sha256-eb05a7bda9f5ede3
 spec:
   replicas: 5
   serviceName: store-peers
@@ -216,7 +216,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: almadia
-          image: localhost/almadia/server:0.3.0
+          image: localhost/almadia/server:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -308,8 +308,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
     store-client: "true"
   annotations:
     helm.sh/hook: test
@@ -330,7 +330,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -354,7 +354,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -384,8 +384,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
     store-client: "true"
   annotations:
     helm.sh/hook: test
@@ -406,7 +406,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -430,7 +430,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - verify

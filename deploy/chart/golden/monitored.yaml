@@ -8,8 +8,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -44,8 +44,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   maxUnavailable: 1
   selector:
@@ -63,8 +63,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 # Pods that need the token request it in their own spec.
 automountServiceAccountToken: false
 ---
@@ -78,9 +78,9 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
     grafana_dashboard: "1"
-    helm.sh/chart: almadia-0.3.0
+    helm.sh/chart: almadia-0.4.0
   
   annotations:
     grafana_folder: Stores
@@ -2108,8 +2108,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 data:
   # Number of members that bootstrap the cluster; read only when a member starts without data.
   cluster-size: "3"
@@ -2126,8 +2126,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -2143,8 +2143,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -2164,8 +2164,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -2188,8 +2188,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   type: ClusterIP
   selector:
@@ -2211,10 +2211,10 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
   annotations:
-    almadia/pod-checksum: sha256-016f4abea71b6385
+    almadia/pod-checksum: sha256-805701764cf1c1ee
 spec:
   replicas: 3
   serviceName: store-peers
@@ -2272,7 +2272,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: almadia
-          image: localhost/almadia/server:0.3.0
+          image: localhost/almadia/server:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -2353,8 +2353,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
     release: prometheus
 spec:
   groups:
@@ -2690,8 +2690,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
     release: prometheus
 spec:
   selector:
@@ -2717,8 +2717,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
     store-client: "true"
   annotations:
     helm.sh/hook: test
@@ -2739,7 +2739,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -2763,7 +2763,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -2793,8 +2793,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
     store-client: "true"
   annotations:
     helm.sh/hook: test
@@ -2815,7 +2815,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -2839,7 +2839,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - verify

@@ -8,8 +8,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   podSelector:
     matchLabels:
@@ -44,8 +44,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   maxUnavailable: 1
   selector:
@@ -63,8 +63,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 # Pods that need the token request it in their own spec.
 automountServiceAccountToken: false
 ---
@@ -78,8 +78,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 data:
   quotas.json: "[{\"preset\":\"kubernetes\"},{\"bytes\":\"1GiB\",\"keys\":1000000,\"prefix\":\"/tenants/a/\",\"priority\":\"low\",\"writesPerSecond\":50}]"
 ---
@@ -93,8 +93,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 data:
   # Number of members that bootstrap the cluster; read only when a member starts without data.
   cluster-size: "3"
@@ -111,8 +111,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -128,8 +128,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -148,8 +148,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   clusterIP: None
   selector:
@@ -169,8 +169,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -193,8 +193,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   type: ClusterIP
   selector:
@@ -216,8 +216,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   replicas: 1
   selector:
@@ -246,7 +246,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: follow
-          image: localhost/almadia/server:0.3.0
+          image: localhost/almadia/server:0.4.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -298,10 +298,10 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
   annotations:
-    almadia/pod-checksum: sha256-b61078dc25f68652
+    almadia/pod-checksum: sha256-4671e11147fbd53c
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -393,7 +393,7 @@ spec:
                 name: almadia-size
                 optional: true
           envFrom: []
-          image: localhost/almadia/server:0.3.0
+          image: localhost/almadia/server:0.4.0
           imagePullPolicy: IfNotPresent
           name: restore
           resources:
@@ -417,7 +417,7 @@ spec:
             name: data
       containers:
         - name: almadia
-          image: localhost/almadia/server:0.3.0
+          image: localhost/almadia/server:0.4.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -499,14 +499,14 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: almadia-quotas-023574ad
+  name: almadia-quotas-0cb52882
   labels:
     app.kubernetes.io/component: quotas
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   backoffLimit: 4
   template:
@@ -531,7 +531,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quotas
-          image: localhost/almadia/server:0.3.0
+          image: localhost/almadia/server:0.4.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -578,8 +578,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   schedule: "@weekly"
   concurrencyPolicy: Forbid
@@ -609,7 +609,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: drill
-              image: localhost/almadia/server:0.3.0
+              image: localhost/almadia/server:0.4.0
               imagePullPolicy: IfNotPresent
               terminationMessagePolicy: FallbackToLogsOnError
               securityContext:
@@ -663,8 +663,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   selector:
     matchLabels:
@@ -688,8 +688,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
 spec:
   selector:
     matchLabels:
@@ -711,8 +711,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -733,7 +733,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -757,7 +757,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -787,8 +787,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.3.0
-    helm.sh/chart: almadia-0.3.0
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: almadia-0.4.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -809,7 +809,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -833,7 +833,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.3.0
+      image: localhost/almadia/server:0.4.0
       imagePullPolicy: IfNotPresent
       args:
         - verify
