@@ -1,13 +1,12 @@
 //! Holds the keys of a leaf with their versions, except the few newest puts.
 
-use super::history::KeyHistory;
+use super::history_chain::HistoryChain;
 use super::leaf::below;
 use super::rows::PackedRows;
 use super::sweep::{SweepFlags, SweepOptions, SweepStats};
 use super::version::{Version, VersionMetadata};
 use crate::record::{Position, Record, end_of};
 use std::hint::black_box;
-use triomphe::Arc;
 
 /// Fixed memory overhead of a key's history.
 const HISTORY_BYTES: usize = 88;
@@ -18,7 +17,7 @@ pub(super) struct LeafBase {
     pub(super) rows: PackedRows,
     /// The newest record of each key. For an evicted record, the key's row stores the metadata.
     newest: SparseColumn<Record>,
-    older: SparseColumn<Arc<KeyHistory>>,
+    older: SparseColumn<HistoryChain>,
     /// Bit `i` is set if key `i` has exactly one older version, stored in its row instead of a history.
     inline: u64,
 }
@@ -102,14 +101,14 @@ impl LeafBase {
             self.inline |= 1 << slot;
             return;
         }
-        let history = Arc::make_mut(self.older.place(slot).get_or_insert_default());
+        let chain = self.older.place(slot);
         if inline.is_some() {
             self.inline &= !(1 << slot);
-            history.push_evicted(inline);
+            HistoryChain::update(chain, |history| history.push_evicted(inline));
         }
         match previous {
-            Some(previous) => history.push(previous),
-            None => history.push_evicted([self.rows.metadata(slot)]),
+            Some(previous) => HistoryChain::push(chain, previous),
+            None => HistoryChain::update(chain, |history| history.push_evicted([self.rows.metadata(slot)])),
         }
     }
 
@@ -157,33 +156,42 @@ impl LeafBase {
                 freed.note_dropped(Version::Evicted(older));
                 self.inline &= !(1 << slot);
             }
-            let Some(history) = self.older.get(slot) else {
-                continue;
-            };
-            // A search unpacks evicted versions, and most keys of a leaf have nothing to trim.
-            let seen_at =
-                |revision, is_needed: bool| is_needed.then(|| self.before(slot, end_of(revision)))?;
-            // The version that a read at the compacted revision sees stays, unless it is a tombstone.
-            let dropped = seen_at(trim.compacted, history.oldest() <= trim.compacted).map(|seen| match seen
-                .is_tombstone()
-            {
-                true => end_of(trim.compacted),
-                false => seen.position(),
-            });
-            // A record stays as long as its successor is in the revision log: watchers ask for it as the previous version.
-            let evicted = seen_at(trim.evictable, history.has_record_before(end_of(trim.evictable)))
-                .map(|seen| seen.position());
-            self.older.place(slot).take_if(|history| {
-                if let Some(end) = dropped.filter(|end| history.has_version_before(*end)) {
-                    Arc::make_mut(history).drop_before(end, freed);
-                }
-                if let Some(end) = evicted.filter(|end| history.has_record_before(*end)) {
-                    Arc::make_mut(history).evict_before(end, freed);
-                }
-                history.is_empty()
-            });
+            self.trim_history(slot, trim, freed);
         }
         self.older.fit();
+    }
+
+    fn trim_history(&mut self, slot: usize, trim: SweepOptions, freed: &mut SweepStats) {
+        if let Some(chain) = self.older.0.get_mut(slot) {
+            HistoryChain::merge(chain);
+        }
+        let Some(history) = self.older.get(slot).and_then(HistoryChain::history) else {
+            return;
+        };
+        // A search unpacks evicted versions, and most keys of a leaf have nothing to trim.
+        let seen_at = |revision, is_needed: bool| is_needed.then(|| self.before(slot, end_of(revision)))?;
+        // The version that a read at the compacted revision sees stays, unless it is a tombstone.
+        let dropped = seen_at(trim.compacted, history.oldest() <= trim.compacted)
+            .map(|seen| match seen.is_tombstone() {
+                true => end_of(trim.compacted),
+                false => seen.position(),
+            })
+            .filter(|end| history.has_version_before(*end));
+        // A record stays as long as its successor is in the revision log: watchers ask for it as the previous version.
+        let evicted = seen_at(trim.evictable, history.has_record_before(end_of(trim.evictable)))
+            .map(|seen| seen.position())
+            .filter(|end| history.has_record_before(*end));
+        if dropped.is_none() && evicted.is_none() {
+            return;
+        }
+        HistoryChain::update(self.older.place(slot), |history| {
+            if let Some(end) = dropped {
+                history.drop_before(end, freed);
+            }
+            if let Some(end) = evicted.filter(|end| history.has_record_before(*end)) {
+                history.evict_before(end, freed);
+            }
+        });
     }
 
     /// Evicts newest records, always those of the slots in `deleted`. The histories must have been trimmed with `trim`.

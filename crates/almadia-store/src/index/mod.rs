@@ -12,6 +12,7 @@ mod base;
 mod cursor;
 mod entry;
 mod history;
+mod history_chain;
 mod key_set;
 mod leaf;
 mod node;
