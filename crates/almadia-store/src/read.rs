@@ -146,6 +146,7 @@ pub(crate) fn is_by_value(range: &Range) -> bool {
 }
 
 /// Converts a record for the response. A keys-only read needs no disk access.
+#[inline(always)]
 fn answered(range: &Range, record: Cow<'_, Record>) -> Record {
     match range.keys_only && record.is_stub() {
         true => Record::from_parts(record.parts()),
@@ -223,6 +224,7 @@ fn take(mut records: impl Iterator<Item = Record>, limit: usize) -> (Vec<Record>
 }
 
 /// Applies the four inclusive revision filters. A value of 0 disables a filter.
+#[inline(always)]
 fn passes(range: &Range, record: &Record) -> bool {
     let within =
         |revision: i64, min: i64, max: i64| (min == 0 || revision >= min) && (max == 0 || revision <= max);

@@ -454,7 +454,13 @@ pub(crate) fn message_len(content: usize) -> usize {
     1 + encoded_len_varint(content as u64) + content
 }
 
+#[inline]
 pub(crate) fn put_message(field: u32, content: usize, into: &mut impl BufMut) {
+    if let (..16, 0x80..0x4000) = (field, content) {
+        // One write instead of three for a typical record.
+        let key = (field << 3) as u8 | WireType::LengthDelimited as u8;
+        return into.put_slice(&[key, content as u8 | 0x80, (content >> 7) as u8]);
+    }
     encode_key(field, WireType::LengthDelimited, into);
     encode_varint(content as u64, into);
 }

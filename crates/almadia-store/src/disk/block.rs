@@ -104,13 +104,14 @@ impl<'a> From<&'a Record> for StoredRecord<'a> {
         } else {
             record.stored_bytes()
         };
+        let parts = record.parts();
         Self {
-            main: record.mod_revision().0,
-            sub: record.sub(),
-            create: record.create_revision().0,
-            version: record.version(),
-            lease: record.lease().0,
-            is_tombstone: record.is_tombstone(),
+            main: parts.main.0,
+            sub: parts.sub,
+            create: parts.create_revision.0,
+            version: parts.version,
+            lease: parts.lease.0,
+            is_tombstone: parts.tombstone,
             encoded,
             provenance_len: encoded.len() - record.encoded().len(),
         }

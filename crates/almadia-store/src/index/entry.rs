@@ -21,30 +21,35 @@ impl<'a> EntryRef<'a> {
     }
 
     /// The newest version, which may be a tombstone.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn newest(self) -> Version<'a> {
         (self.pending_before((Revision(i64::MAX), 0))).unwrap_or_else(|| self.leaf.newest(self.slot))
     }
 
-    #[inline]
+    #[inline(always)]
     fn newest_before(self, end: Position) -> Option<Version<'a>> {
         (self.pending_before(end)).or_else(|| self.leaf.before(self.slot, end))
     }
 
     /// Returns the key's pending tombstone, if it has one before `end`.
-    #[inline]
+    #[inline(always)]
     fn pending_before(self, end: Position) -> Option<Version<'a>> {
         let oldest = self.pending.first()?;
         if end <= oldest.tombstone.first().position() || !self.leaf.is_live(self.slot) {
             return None;
         }
+        self.find_pending(end)
+    }
+
+    #[cold]
+    fn find_pending(self, end: Position) -> Option<Version<'a>> {
         let key = self.key();
         let position = (self.pending.iter()).find_map(|pending| pending.position_of(&key))?;
         (position < end).then(|| self.leaf.tombstone_at(self.slot, position))
     }
 
     /// Returns the version visible at `revision` (by default the latest), or `None` if the key did not exist.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn version_at(self, revision: Option<Revision>) -> Option<Version<'a>> {
         let seen = match revision {
             Some(revision) => self.newest_before(end_of(revision))?,
@@ -55,7 +60,7 @@ impl<'a> EntryRef<'a> {
     }
 
     /// Returns the version visible at `revision` as a record or stub.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn at(self, revision: Option<Revision>) -> Option<Cow<'a, Record>> {
         self.version_at(revision).map(|version| self.record(version))
     }
@@ -69,7 +74,7 @@ impl<'a> EntryRef<'a> {
     }
 
     /// Returns the record for `version`, or a stub if it is evicted.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn record(self, version: Version<'a>) -> Cow<'a, Record> {
         match version {
             Version::Resident(record) => Cow::Borrowed(record),

@@ -85,15 +85,16 @@ impl PackedRows {
         {
             return Err(self.len());
         }
-        for (slot, row) in self.iter().enumerate() {
+        let mut slot = 0;
+        for row in self.iter() {
             // Compare byte by byte: suffixes differ too early for a `memcmp` call to pay off.
             match row.suffix.iter().cmp(sought) {
-                Ordering::Less => {}
+                Ordering::Less => slot += 1,
                 Ordering::Equal => return Ok(slot),
-                Ordering::Greater => return Err(slot),
+                Ordering::Greater => break,
             }
         }
-        Err(self.len())
+        Err(slot)
     }
 
     pub(crate) fn key(&self, slot: usize) -> Vec<u8> {

@@ -30,11 +30,13 @@ impl LeafTombstones {
         (self.packed.as_ref()).map_or(0, |packed| OVERHEAD_BYTES + packed.slice.len())
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn get(&self, slot: usize) -> Option<Position> {
-        if self.slots & 1 << slot == 0 {
-            return None;
-        }
+        (self.slots & 1 << slot != 0).then(|| self.unpack(slot))?
+    }
+
+    #[inline(never)]
+    fn unpack(&self, slot: usize) -> Option<Position> {
         self.positions().nth(self.count_before(slot))
     }
 
