@@ -26,6 +26,9 @@ pub(crate) const ITEMIZED_BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of pending range tombstones, because each lookup checks all. At the limit the smallest is expanded.
 const PENDING_MAX: usize = if cfg!(test) { 3 } else { 64 };
 
+/// Freeing a range tombstone with this many keys, and the records that it keeps, takes about a millisecond.
+const FREED_LATER_KEYS_MIN: u64 = 8192;
+
 impl View {
     /// Returns true if a command that has already made `changes` of `bytes` should delete `keys` in one step.
     pub(crate) fn needs_range_tombstone(&self, keys: &dyn KeySet, changes: u64, bytes: u64) -> bool {
@@ -47,8 +50,10 @@ impl View {
         }
         self.quotas.account_range_tombstone(&tombstone, &self.index);
         let tombstone = Arc::new(tombstone);
-        if let Some(paged) = &self.paged {
-            paged.pager.free_later(&tombstone);
+        if let Some(paged) = &self.paged
+            && tombstone.len() >= FREED_LATER_KEYS_MIN
+        {
+            paged.pager.free_later(tombstone.clone());
         }
         (self.index.pending_mut()).push(PendingTombstone::new(tombstone.clone()));
         self.log_range_tombstone(tombstone);

@@ -18,6 +18,10 @@ use crate::View;
 use crate::compaction;
 use crate::record::Record;
 
+/// Closing a removed file frees its blocks, which can take a millisecond per MiB. Only the storage thread closes segments
+/// of this size.
+const CLOSED_LATER_BYTES_MIN: u64 = if cfg!(test) { 1 } else { 4 << 20 };
+
 /// The result of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointResult {
@@ -148,7 +152,11 @@ impl DiskStore {
             named.get(named.partition_point(|other| other.first < info.first)) == Some(info)
         };
         let mut open = [&pager.newest.load().open, written].concat();
-        open.retain(|segment| is_named(&segment.info));
+        for replaced in open.extract_if(.., |segment| !is_named(&segment.info)) {
+            if replaced.info.bytes >= CLOSED_LATER_BYTES_MIN {
+                pager.free_later(replaced);
+            }
+        }
         open.sort_by_key(|segment| segment.info.first);
         assert_eq!(open.len(), named.len(), "every segment of the manifest is open");
         pager.newest.store(Arc::new(SegmentSet { revision, open }));
@@ -202,5 +210,46 @@ impl DiskStore {
             batch.abandon(self.disk.as_ref());
             error.into()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PagingBudget;
+    use crate::disk::Options;
+    use almadia_command::{Compact, Kind, Put};
+    use almadia_disk::MemDisk;
+
+    /// The store's writer may be the thread that sends heartbeats.
+    #[test]
+    fn writer_does_not_close_a_replaced_segment() {
+        let (disk, paging) = (Arc::new(MemDisk::new()), PagingBudget::eager(1));
+        let (mut files, mut store) =
+            DiskStore::open_paged(disk, Options::deterministic(), Some(&paging)).unwrap();
+        let put = Kind::Put(Put {
+            key: "key".into(),
+            ..Put::default()
+        });
+        let compact = Kind::Compact(Compact {
+            revision: 4,
+            physical: false,
+        });
+        for (index, kind) in (1..).zip([put.clone(), put.clone(), put, compact]) {
+            store
+                .apply(LogIndex(index), Term(1), &kind.into())
+                .result
+                .unwrap();
+            files.checkpoint(&store.publish()).unwrap();
+            while store.compact_slice(100) {}
+        }
+        let replaced = Arc::downgrade(&store.pager().unwrap().newest.load().open[0]);
+        while files.collect_garbage(&store.publish()).unwrap() {}
+
+        while store.compact_slice(100) {}
+        let view = store.publish();
+        assert_eq!(replaced.strong_count(), 1);
+        files.collect_garbage(&view).unwrap();
+        assert_eq!(replaced.strong_count(), 0);
     }
 }

@@ -2,11 +2,11 @@
 
 use super::PagingBudget;
 use crate::disk::SegmentSet;
-use crate::index::RangeTombstone;
 use crate::record::{Position, Record};
 use arc_swap::ArcSwap;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::AtomicI64;
@@ -18,8 +18,7 @@ const CACHE_SHARDS: usize = 4;
 /// Memory overhead of a cache entry.
 const CACHE_ENTRY_BYTES: u64 = 96;
 
-/// Freeing a range tombstone with this many keys, and the records that it keeps, takes about a millisecond.
-const FREED_LATER_KEYS_MIN: u64 = 8192;
+type Retired = Arc<dyn Any + Send + Sync>;
 
 /// Shared paging state. Each loaded state has its own, because a snapshot may change which record a position refers to.
 #[derive(Debug)]
@@ -31,7 +30,7 @@ pub(crate) struct Pager {
     pub(crate) reclaimed: AtomicI64,
     cache: Cache<Position, Record, RecordWeighter, BuildHasherDefault<DefaultHasher>>,
     repairs: Mutex<RepairState>,
-    large_tombstones: Mutex<Vec<Arc<RangeTombstone>>>,
+    retired: Mutex<Vec<Retired>>,
 }
 
 #[derive(Debug, Default)]
@@ -72,7 +71,7 @@ impl Pager {
             reclaimed: AtomicI64::new(0),
             cache,
             repairs: Mutex::default(),
-            large_tombstones: Mutex::default(),
+            retired: Mutex::default(),
         })
     }
 
@@ -80,25 +79,23 @@ impl Pager {
         self.repairs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps a large tombstone until [`Pager::free_unused`], so that neither the writer nor a request has to free it.
-    pub(crate) fn free_later(&self, tombstone: &Arc<RangeTombstone>) {
-        if tombstone.len() >= FREED_LATER_KEYS_MIN {
-            self.large_tombstones().push(tombstone.clone());
-        }
+    /// Keeps a value that is slow to drop until [`Pager::free_unused`], so that neither the writer nor a request drops it.
+    pub(crate) fn free_later(&self, value: Retired) {
+        self.retired().push(value);
     }
 
-    /// Frees the tombstones that no view has any longer. The storage thread calls it.
+    /// Drops the values that no view has any longer. The storage thread calls it.
     pub(crate) fn free_unused(&self) {
-        let is_unused = |tombstone: &mut Arc<RangeTombstone>| Arc::strong_count(tombstone) == 1;
-        // Freed without the lock, which the writer takes.
-        let unused: Vec<_> = self.large_tombstones().extract_if(.., is_unused).collect();
+        // Dropped without the lock, which the writer takes.
+        let unused: Vec<_> = self
+            .retired()
+            .extract_if(.., |value| Arc::strong_count(value) == 1)
+            .collect();
         drop(unused);
     }
 
-    fn large_tombstones(&self) -> MutexGuard<'_, Vec<Arc<RangeTombstone>>> {
-        self.large_tombstones
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    fn retired(&self) -> MutexGuard<'_, Vec<Retired>> {
+        self.retired.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn cached(&self, position: Position) -> Option<Record> {
