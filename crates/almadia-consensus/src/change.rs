@@ -375,7 +375,7 @@ fn next_membership(now: &RaftMembership, change: &MemberChange) -> Result<Member
             let mut node = members
                 .remove(&id.0)
                 .expect("only an existing member can be updated");
-            node.info = info.clone();
+            node.info = info.clone().into();
             return Ok(MembershipUpdate::Nodes(BTreeMap::from([(id.0, node)])));
         }
     }

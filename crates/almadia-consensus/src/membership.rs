@@ -45,7 +45,7 @@ fn to_wire(membership: &RaftMembership) -> WireMembership {
             .nodes()
             .map(|(id, node)| WireMember {
                 id: *id,
-                info: Some(node.info.clone()),
+                info: Some(MemberInfo::clone(&node.info)),
                 witness: node.witness,
             })
             .collect(),
@@ -65,7 +65,7 @@ fn from_wire(wire: WireMembership) -> Result<RaftMembership, BadMembership> {
             (
                 id,
                 RaftNode {
-                    info: info.unwrap_or_default(),
+                    info: info.unwrap_or_default().into(),
                     witness,
                 },
             )
@@ -110,7 +110,7 @@ pub fn read_membership_entry(bytes: &Bytes, checksum: u32) -> Result<MembershipE
         voters: membership.get_joint_config().iter().map(set).collect(),
         members: membership
             .nodes()
-            .map(|(id, node)| (MemberId(*id), node.info.clone()))
+            .map(|(id, node)| (MemberId(*id), MemberInfo::clone(&node.info)))
             .collect(),
     })
 }
@@ -166,7 +166,7 @@ pub fn list(membership: &RaftMembership) -> Vec<ClusterMember> {
         .nodes()
         .map(|(id, RaftNode { info, .. })| ClusterMember {
             id: MemberId(*id),
-            info: info.clone(),
+            info: MemberInfo::clone(info),
             is_learner: !voters.contains(id) && !info.voter_to_be,
             votes: voters.contains(id),
         })

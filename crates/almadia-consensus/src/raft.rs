@@ -59,14 +59,18 @@ pub const WITNESS_CANDIDATE: u64 = u64::MAX;
 /// A member as openraft stores it in a membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftNode {
-    pub info: MemberInfo,
+    /// Shared, because a follower's openraft clones the leader's node for every message.
+    pub info: Arc<MemberInfo>,
     /// The ID of the attached witness on both members of a pair, and otherwise 0.
     pub witness: u64,
 }
 
 impl From<MemberInfo> for RaftNode {
     fn from(info: MemberInfo) -> Self {
-        Self { info, witness: 0 }
+        Self {
+            info: Arc::new(info),
+            witness: 0,
+        }
     }
 }
 

@@ -35,7 +35,7 @@ impl SoleVoter {
         let mut info = stored
             .membership()
             .get_node(&own.0)
-            .map_or(configured, |node| node.info.clone());
+            .map_or(configured, |node| MemberInfo::clone(&node.info));
         let (index, term) = view.applied();
         let mut next = index.next();
         while wal.last().is_some_and(|last| next <= last.index) {
@@ -47,7 +47,9 @@ impl SoleVoter {
                 if entry.kind == EntryKind::Membership {
                     let members =
                         membership::decode(&entry.data, entry.checksum).map_err(io::Error::other)?;
-                    info = members.get_node(&own.0).map_or(info, |node| node.info.clone());
+                    info = members
+                        .get_node(&own.0)
+                        .map_or(info, |node| MemberInfo::clone(&node.info));
                 }
             }
         }

@@ -165,7 +165,7 @@ fn without_peer_vote(local: &LocalState) -> RaftMembership {
         .nodes()
         .map(|(id, node)| (*id, node.clone()))
         .collect();
-    let peer = &mut nodes.get_mut(&local.peer()).expect("a voter is a member").info;
+    let peer = std::sync::Arc::make_mut(&mut nodes.get_mut(&local.peer()).expect("a voter is a member").info);
     (peer.voter_to_be, peer.is_unattended) = (true, false);
     // An empty data directory could claim the ID of a pending voter that has no instance.
     if peer.instance == 0 {
