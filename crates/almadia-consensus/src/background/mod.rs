@@ -16,7 +16,7 @@ use tokio::time::Instant;
 /// for a stalled disk.
 const PERIOD: Duration = Duration::from_millis(100);
 
-/// A member is overloaded if committed entries wait longer than this to be applied. Unlike the latency of requests, this
+/// A member is overloaded if most batches wait longer than this to be applied. Unlike the latency of requests, this
 /// wait does not depend on the network or the WAL.
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(25);
 
@@ -41,6 +41,8 @@ pub enum BackgroundJob {
     Scrub,
     /// Writing the retained history, or copying it between members.
     RetainedHistory,
+    /// Filling a spare WAL file with zeros.
+    WalPreallocation,
 }
 
 impl BackgroundJob {
@@ -53,6 +55,7 @@ impl BackgroundJob {
             Self::GarbageCollection => "garbage_collection",
             Self::Scrub => "scrub",
             Self::RetainedHistory => "retained_history",
+            Self::WalPreallocation => "wal_preallocation",
         }
     }
 }
@@ -117,9 +120,8 @@ impl BackgroundScheduler {
     /// Records the start of applying a batch. `committed_at` is `None` if later commits have evicted its sample.
     pub(crate) fn record_apply_start(&self, committed_at: Option<Instant>) {
         let now = Instant::now();
-        if committed_at.is_none_or(|at| now - at > APPLY_WAIT_MAX) {
-            self.schedule(now).controller.record_backlog();
-        }
+        let is_late = committed_at.is_none_or(|at| now - at > APPLY_WAIT_MAX);
+        self.schedule(now).controller.record_apply_start(is_late);
     }
 
     /// Begins a slice of a job.
