@@ -8,6 +8,7 @@ mod repair;
 mod reserve;
 mod retention;
 mod space;
+mod spares;
 
 pub(crate) use repair::{RepairRecords, send_records};
 
@@ -163,6 +164,7 @@ impl Maintenance {
                 biased;
                 _ = ticks.tick() => {}
                 () = files.gate_closed.notified() => {}
+                () = self.fill_spares(files) => {}
             }
             if scrubbed.elapsed() >= SCRUB_INTERVAL {
                 scrubbed = Instant::now();
@@ -278,11 +280,16 @@ impl Maintenance {
     async fn prepare_files(&self, files: &DiskState) -> Result<(), ConsensusStopped> {
         let (wal, sizes) = (self.wal.clone(), self.sizes.clone());
         let headroom_bytes = files.headroom_bytes.load(Ordering::Relaxed);
+        let is_paced = files.paces_spares();
         let now_ms = self.consensus.clock().now_ms().unwrap_or(0);
         let work = move |keeper: &mut DiskStore, view: &View| {
             keeper.set_headroom_bytes(headroom_bytes);
             keeper.trim_retained_history(view, now_ms);
-            let spares = wal.prepare_spares();
+            let spares = if is_paced {
+                wal.recycle_segments()
+            } else {
+                wal.prepare_spares()
+            };
             sizes.measure_files(keeper, view);
             (
                 spares.err(),
@@ -476,6 +483,7 @@ impl Maintenance {
         self.sizes.writable_bytes.set(writable_bytes);
         let has_margin =
             level == DiskSpace::Sufficient && space.free_bytes / AMPLE_SPACE_FACTOR >= need.headroom(space);
+        set_flag(&files.has_ample_space, has_margin);
         if has_margin { TICK } else { FAST_CHECK_INTERVAL }
     }
 }
@@ -495,7 +503,8 @@ struct DiskState {
     gate_closed: Notify,
     /// The last attempt to prepare spare files failed.
     spares_fail: AtomicBool,
-
+    /// See [`AMPLE_SPACE_FACTOR`].
+    has_ample_space: AtomicBool,
     /// The log has no space for its next file.
     log_waits: AtomicBool,
     /// The disk does not report its free space.

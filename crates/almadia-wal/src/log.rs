@@ -10,14 +10,10 @@ use almadia_command::{LogIndex, Term};
 use almadia_disk::Disk;
 
 use crate::positions::PositionIndex;
-use crate::segment::{PreallocatedSegment, Segment};
+use crate::segment::{PreallocatedSegment, Segment, UnfinishedSpare};
 use crate::tail::TailCache;
 use crate::types::{CompletionCallback, Entry, LogId, LogMetadata, Vote};
 use crate::{Counters, WalError};
-
-/// How long the writer waits to piggyback the commit hint on the next group. Hints do not wake it during this time,
-/// which saves one context switch per write for a sequential client.
-const HINT_DELAY: Duration = Duration::from_millis(1);
 
 /// A request queued for the writer.
 pub(crate) enum WriteRequest {
@@ -59,7 +55,7 @@ pub(crate) struct LogState {
     /// (`SyncMonitor`), even while the writer waits for disk space. Every queued entry is also in the tail.
     pub queue: Vec<WriteRequest>,
     pub is_writer_waiting: bool,
-    /// Whether the writer has been waiting for longer than [`HINT_DELAY`].
+    /// Whether the writer no longer expects a group that would carry a new commit hint.
     pub is_writer_idle: bool,
     /// Whether the writer is blocked until there is disk space for a new segment.
     pub waits_for_space: bool,
@@ -189,8 +185,8 @@ pub(crate) struct SharedLog {
     work_available: Condvar,
     /// Notified when there are new spares, and when the log closes.
     space_available: Condvar,
-    /// Serializes maintenance runs.
-    pub maintenance: Mutex<()>,
+    /// The spare that maintenance is filling. The lock serializes maintenance runs.
+    pub maintenance: Mutex<Option<UnfinishedSpare>>,
     pub tail_bytes_max: usize,
     pub spares_min: usize,
     pub spares_kept_max: usize,
@@ -204,7 +200,7 @@ impl SharedLog {
             state: Mutex::new(state),
             work_available: Condvar::new(),
             space_available: Condvar::new(),
-            maintenance: Mutex::new(()),
+            maintenance: Mutex::new(None),
             tail_bytes_max: options.tail_bytes_max,
             spares_min: options.spares_min,
             spares_kept_max: options.spares_kept_max,
@@ -226,10 +222,22 @@ impl SharedLog {
         }
     }
 
+    /// Waits up to `limit` for a request or close, ignoring hints. Returns true if there is a request.
+    pub(crate) fn wait_for_request(&self, limit: Duration) -> bool {
+        let mut state = self.lock();
+        state.is_writer_idle = false;
+        if state.queue.is_empty() && !state.is_closing {
+            state.is_writer_waiting = true;
+            let waited = self.work_available.wait_timeout(state, limit);
+            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+        }
+        !state.queue.is_empty()
+    }
+
     /// Waits for a request, a hint newer than `stored_hint`, or close. Returns false once closed and drained.
     pub(crate) fn wait(&self, stored_hint: Option<LogId>) -> bool {
         let mut state = self.lock();
-        state.is_writer_idle = false;
+        state.is_writer_idle = true;
         loop {
             if !state.queue.is_empty() {
                 return true;
@@ -241,16 +249,10 @@ impl SharedLog {
                 return true;
             }
             state.is_writer_waiting = true;
-            if state.is_writer_idle {
-                state = self
-                    .work_available
-                    .wait(state)
-                    .unwrap_or_else(PoisonError::into_inner);
-            } else {
-                let waited = self.work_available.wait_timeout(state, HINT_DELAY);
-                state = waited.unwrap_or_else(PoisonError::into_inner).0;
-                state.is_writer_idle = true;
-            }
+            state = self
+                .work_available
+                .wait(state)
+                .unwrap_or_else(PoisonError::into_inner);
         }
     }
 

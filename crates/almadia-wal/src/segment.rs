@@ -64,34 +64,57 @@ pub(crate) fn parse_spare(name: &str) -> Option<u64> {
     name.strip_suffix(".wal")?.strip_prefix("spare-")?.parse().ok()
 }
 
-/// Creates a zero-filled spare segment, so that later writes change no file metadata and are cheap to sync.
+/// A spare segment that is being filled with zeros, so that later writes change no file metadata and are cheap to sync.
+pub(crate) struct UnfinishedSpare {
+    pub spare: PreallocatedSegment,
+    filled_bytes: u64,
+}
+
+impl UnfinishedSpare {
+    pub(crate) fn create(disk: &dyn Disk, name: String, bytes: u64) -> Result<Self, DiskError> {
+        assert!(
+            bytes >= 2 * HEADER_BYTES && bytes.is_multiple_of(HEADER_BYTES),
+            "a segment is whole blocks"
+        );
+        let file = Arc::from(disk.create_for_log(&name)?);
+        let spare = PreallocatedSegment { name, bytes, file };
+        Ok(Self {
+            spare,
+            filled_bytes: 0,
+        })
+    }
+
+    /// Writes up to `bytes_max` more zeros. Returns true if the spare is complete and durable. Removes it on an error.
+    pub(crate) fn fill(&mut self, disk: &dyn Disk, bytes_max: u64) -> Result<bool, DiskError> {
+        let PreallocatedSegment { name, bytes, file } = &self.spare;
+        let end = self.filled_bytes.saturating_add(bytes_max).min(*bytes);
+        let mut fill = || {
+            let zeros = vec![0; FILL_BYTES.min((end - self.filled_bytes) as usize)];
+            while self.filled_bytes < end {
+                let count = zeros.len().min((end - self.filled_bytes) as usize);
+                file.write_at(self.filled_bytes, &zeros[..count])?;
+                self.filled_bytes += count as u64;
+            }
+            if end == *bytes {
+                file.sync_all()?;
+                disk.sync_dir(DIRECTORY)?;
+            }
+            Ok(end == *bytes)
+        };
+        // Its space may be needed elsewhere. The next start also removes an incomplete spare.
+        fill().inspect_err(|_| drop(disk.remove(name)))
+    }
+}
+
+/// Creates a spare segment at once.
 pub(crate) fn make_spare(
     disk: &dyn Disk,
     name: String,
     bytes: u64,
 ) -> Result<PreallocatedSegment, DiskError> {
-    assert!(
-        bytes >= 2 * HEADER_BYTES && bytes.is_multiple_of(HEADER_BYTES),
-        "a segment is whole blocks"
-    );
-    let file: Arc<dyn DiskFile> = Arc::from(disk.create_for_log(&name)?);
-    let fill = || {
-        let zeros = vec![0; FILL_BYTES.min(bytes as usize)];
-        let mut offset = 0;
-        while offset < bytes {
-            let count = zeros.len().min((bytes - offset) as usize);
-            file.write_at(offset, &zeros[..count])?;
-            offset += count as u64;
-        }
-        file.sync_all()?;
-        disk.sync_dir(DIRECTORY)
-    };
-    if let Err(error) = fill() {
-        // Its space may be needed elsewhere. The next start also removes an incomplete spare.
-        let _ = disk.remove(&name);
-        return Err(error);
-    }
-    Ok(PreallocatedSegment { name, bytes, file })
+    let mut unfinished = UnfinishedSpare::create(disk, name, bytes)?;
+    unfinished.fill(disk, bytes)?;
+    Ok(unfinished.spare)
 }
 
 impl Segment {

@@ -3,13 +3,13 @@
 //! It runs on the storage thread, never in the hot path, and never touches the active segment.
 
 use std::io::ErrorKind;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 
-use almadia_disk::DiskError;
+use almadia_disk::{DiskError, Space};
 
 use crate::WalError;
 use crate::log::SharedLog;
-use crate::segment::{self, DIRECTORY, PreallocatedSegment};
+use crate::segment::{self, DIRECTORY, PreallocatedSegment, UnfinishedSpare};
 use crate::wal::Wal;
 
 const MIB: u64 = 1024 * 1024;
@@ -20,8 +20,12 @@ const VOLUME_SHARE: u64 = 64;
 /// Spare segments up to this size are allowed regardless of the volume size.
 const SMALL_SPARE_BYTES: u64 = 4 * MIB;
 
-/// Extra spare segments are kept only while at least `1 / FREE_SPACE_SHARE` of the volume is free.
+/// Extra spare segments are kept only while at least `1 / FREE_SPACE_SHARE` of the volume, or `AMPLE_FREE_BYTES`, is free.
 const FREE_SPACE_SHARE: u64 = 4;
+const AMPLE_FREE_BYTES: u64 = 4096 * MIB;
+
+/// The zeros that one call of [`Wal::fill_spare`] writes. The next sync of the log may have to wait for them.
+const FILL_SLICE_BYTES: u64 = 128 * 1024;
 
 /// The result of one maintenance run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,17 +47,46 @@ impl Wal {
     /// An error does not endanger stored data, and the call may be retried. While it keeps failing on a full disk, the
     /// member should reject new proposals, because the writer blocks when it needs a spare and cannot create one.
     pub fn prepare_spares(&self) -> Result<SegmentPool, WalError> {
-        let _one_at_a_time = self
-            .shared
+        self.maintain(true)
+    }
+
+    /// Like [`Wal::prepare_spares`], but leaves new spares to [`Wal::fill_spare`] unless there is none at all.
+    pub fn recycle_segments(&self) -> Result<SegmentPool, WalError> {
+        self.maintain(false)
+    }
+
+    /// Whether there are fewer spares than [`crate::Options::spares_min`].
+    pub fn lacks_spares(&self) -> bool {
+        self.spares_ready() < self.shared.spares_min
+    }
+
+    /// Writes a small part of a missing spare. An error is like that of [`Wal::prepare_spares`].
+    pub fn fill_spare(&self) -> Result<(), WalError> {
+        self.fill_missing(&mut self.lock_maintenance(), FILL_SLICE_BYTES)
+            .map(drop)
+    }
+
+    fn lock_maintenance(&self) -> MutexGuard<'_, Option<UnfinishedSpare>> {
+        self.shared
             .maintenance
             .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn maintain(&self, creates_spares: bool) -> Result<SegmentPool, WalError> {
+        let mut unfinished = self.lock_maintenance();
         let mut result = SegmentPool::default();
         self.fit_spares_to_volume();
         let kept_max = self.spares_kept_max();
         while self.retire_oldest(kept_max, &mut result)? {}
         while self.remove_surplus_spare(kept_max, &mut result)? {}
-        while self.make_missing(&mut result)? {}
+        let creates_spares = creates_spares || self.spares_ready() == 0;
+        while creates_spares && self.fill_missing(&mut unfinished, u64::MAX)? {
+            result.made += 1;
+        }
+        if let Some(surplus) = unfinished.take_if(|_| !self.lacks_spares()) {
+            self.shared.disk.remove(&surplus.spare.name)?;
+        }
         result.ready = self.shared.lock().spares.len() as u64;
         self.shared.notify_space();
         Ok(result)
@@ -71,10 +104,9 @@ impl Wal {
     /// Returns the maximum number of spare segments to keep, given the free disk space.
     fn spares_kept_max(&self) -> usize {
         let few = self.shared.spares_min + 1;
+        let reserved_bytes = self.shared.lock().reserved_bytes;
         match self.shared.disk.wal_space() {
-            Ok(space) if space.free_bytes >= space.total_bytes / FREE_SPACE_SHARE => {
-                self.shared.spares_kept_max.max(few)
-            }
+            Ok(space) if is_ample(space, reserved_bytes) => self.shared.spares_kept_max.max(few),
             _ => few,
         }
     }
@@ -164,22 +196,33 @@ impl Wal {
         Ok(true)
     }
 
-    fn make_missing(&self, result: &mut SegmentPool) -> Result<bool, WalError> {
-        let (name, bytes) = {
-            let mut state = self.shared.lock();
-            state.check()?;
-            if state.spares.len() >= self.shared.spares_min {
-                return Ok(false);
-            }
-            let name = segment::spare_name(state.next_spare);
-            state.next_spare += 1;
-            (name, state.spare_bytes)
-        };
+    /// Writes up to `bytes_max` of a missing spare. Returns true if it has completed one.
+    fn fill_missing(
+        &self,
+        unfinished: &mut Option<UnfinishedSpare>,
+        bytes_max: u64,
+    ) -> Result<bool, WalError> {
+        self.shared.lock().check()?;
+        if !self.lacks_spares() {
+            return Ok(false);
+        }
+        let mut next = unfinished.take().map_or_else(|| self.begin_spare(), Ok)?;
+        let is_complete = next.fill(&*self.shared.disk, bytes_max)?;
+        match is_complete {
+            true => self.shared.lock().spares.push_back(next.spare),
+            false => *unfinished = Some(next),
+        }
+        Ok(is_complete)
+    }
+
+    fn begin_spare(&self) -> Result<UnfinishedSpare, DiskError> {
+        self.fit_spares_to_volume();
+        let mut state = self.shared.lock();
+        let (name, bytes) = (segment::spare_name(state.next_spare), state.spare_bytes);
+        state.next_spare += 1;
+        drop(state);
         check_space(&self.shared, &name, bytes)?;
-        let spare = segment::make_spare(&*self.shared.disk, name, bytes)?;
-        self.shared.lock().spares.push_back(spare);
-        result.made += 1;
-        Ok(true)
+        UnfinishedSpare::create(&*self.shared.disk, name, bytes)
     }
 }
 
@@ -198,5 +241,24 @@ pub(crate) fn check_space(shared: &SharedLog, name: &str, bytes: u64) -> Result<
             cause: ErrorKind::StorageFull.into(),
         }),
         _ => Ok(()),
+    }
+}
+
+fn is_ample(space: Space, reserved_bytes: u64) -> bool {
+    space.free_bytes >= (space.total_bytes / FREE_SPACE_SHARE).min(reserved_bytes + AMPLE_FREE_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_volume_recycles_segments_until_few_gib_are_free() {
+        let space = |free_gib: u64, total_gib: u64| Space {
+            free_bytes: free_gib << 30,
+            total_bytes: total_gib << 30,
+        };
+        assert!(is_ample(space(50, 1000), 0) && is_ample(space(1, 4), 0));
+        assert!(!is_ample(space(3, 1000), 0) && !is_ample(space(50, 1000), 48 << 30));
     }
 }

@@ -10,3 +10,4 @@ mod faults;
 mod format;
 mod model;
 mod power;
+mod spares;

@@ -206,13 +206,18 @@ impl Writer {
 
     /// Whether there is work for a step.
     pub fn has_work(&self) -> bool {
-        if self.group.is_open || !self.pending.is_empty() {
+        if self.has_unfinished_requests() {
             return true;
         }
         let state = self.shared.lock();
         !state.queue.is_empty()
             || state.metadata.committed > self.stored_hint()
             || (state.is_closing && self.commit_file.needs_sync)
+    }
+
+    /// Whether requests were taken from the queue but are not completed.
+    pub(crate) fn has_unfinished_requests(&self) -> bool {
+        self.group.is_open || !self.pending.is_empty()
     }
 
     /// The newest hint in a frame or in the commit file.
