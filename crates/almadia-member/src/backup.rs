@@ -9,7 +9,8 @@ use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Maximum time to wait for a quorum before taking a snapshot. It is well below the usual 5 s client timeout, because a
 /// member without a quorum must still be able to serve its data.
@@ -66,6 +67,8 @@ pub struct Backup {
     archive: Arc<ArchiveSource>,
     keeper: StorageHandle,
     newest: NewestView,
+    /// The end of the pause after the last read. The time in which the caller sends a chunk counts towards it.
+    resume_at: Mutex<Instant>,
 }
 
 impl Backup {
@@ -83,6 +86,7 @@ impl Backup {
             archive: Arc::new(ArchiveSource::new(snapshot)),
             keeper,
             newest,
+            resume_at: Instant::now().into(),
         })
     }
 
@@ -98,10 +102,13 @@ impl Backup {
     pub async fn read(&self, offset: u64, bytes_max: usize) -> Result<Bytes, String> {
         let archive = Arc::clone(&self.archive);
         let read = move || archive.read(offset, bytes_max);
-        let read = self.keeper.read_out(self.newest.clone(), read);
-        self.keeper
-            .scheduler()
-            .run(BackgroundJob::Snapshot, Urgency::Low, read)
-            .await
+        let mut resume_at = self.resume_at.lock().await;
+        if Instant::now() < *resume_at {
+            sleep_until(*resume_at).await;
+        }
+        let slice = self.keeper.scheduler().begin(BackgroundJob::Snapshot);
+        let chunk = self.keeper.read_out(self.newest.clone(), read).await;
+        *resume_at = Instant::now() + slice.end(Urgency::Low);
+        chunk
     }
 }

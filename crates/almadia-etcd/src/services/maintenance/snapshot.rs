@@ -26,8 +26,12 @@ use tonic::codegen::tokio_stream::wrappers::ReceiverStream;
 /// Chunk size, as in etcd.
 const PIECE_BYTES: usize = 32 * 1024;
 
-/// Size of each read from the source.
+/// Size of each slice of an export.
 const READ_BYTES: usize = 4 * PIECE_BYTES;
+
+/// Size of each read from a backup. On a busy member, the hand-overs to the storage thread take longer than the read,
+/// and count towards the backup's share of time.
+const BACKUP_READ_BYTES: usize = 16 * PIECE_BYTES;
 
 /// Maximum number of chunks queued for a slow client.
 const PIECES_WAITING_MAX: usize = 1;
@@ -195,14 +199,16 @@ async fn send(
     let mut digest = Context::new(&SHA256);
     loop {
         let (mut chunk, remaining) = source.next().await.map_err(Status::data_loss)?;
-        check_access()?;
-        digest.update(&chunk);
-        while chunk.len() > PIECE_BYTES {
-            sender
-                .send(chunk.split_to(PIECE_BYTES), remaining + chunk.len() as u64)
-                .await?;
+        loop {
+            check_access()?;
+            // Hashed piece by piece, so that requests run in between.
+            let piece = chunk.split_to(chunk.len().min(PIECE_BYTES));
+            digest.update(&piece);
+            sender.send(piece, remaining + chunk.len() as u64).await?;
+            if chunk.is_empty() {
+                break;
+            }
         }
-        sender.send(chunk, remaining).await?;
         if remaining == 0 {
             return sender
                 .send(Bytes::copy_from_slice(digest.finish().as_ref()), 0)
@@ -248,7 +254,7 @@ impl SnapshotSource {
         let chunk = match self {
             Self::Export(chunks) => chunks.recv().await.transpose()?,
             Self::Backup { backup, offset } => {
-                let read = backup.read(*offset, READ_BYTES).await?;
+                let read = backup.read(*offset, BACKUP_READ_BYTES).await?;
                 *offset += read.len() as u64;
                 (!read.is_empty()).then(|| (read, backup.bytes() - *offset))
             }
