@@ -91,6 +91,7 @@ impl LeaderServices {
             consensus: consensus.clone(),
             proposals: proposals.clone(),
             applied: updates.applied.clone(),
+            leases: updates.leases.clone(),
         });
         // A few heartbeats may be lost before a member counts as down.
         let silent_max = Duration::from_millis(2 * timing.election_max_ms).max(Duration::from_secs(1));
@@ -239,9 +240,10 @@ impl Member {
         };
         let consensus = start_consensus(&runtime, consensus, options, parts.founders).await?;
         let (network, waiters) = (parts.network, updates.waiters.clone());
-        let forward = client::start(own, consensus.clone(), network.clone(), waiters);
+        let forward = client::start(&runtime, own, consensus.clone(), network.clone(), waiters);
         let (waiters, limit) = (updates.waiters.clone(), parts.request_limit);
-        let proposals = proposer::start(&runtime, own, consensus.clone(), waiters, forward.clone(), limit);
+        let proposals = proposer::start(&runtime, own, consensus.clone(), waiters, forward, limit);
+        let forward = client::start_for_requests(own, consensus.clone(), network.clone());
         let leading = LeaderServices::start(&timing, &consensus, &forward, &proposals, &updates);
         let gate = proposals.admission().gate().clone();
         let resources = (&keeper, &wal, parts.disk, parts.limits, gate, checkpoint_bytes);

@@ -1,4 +1,7 @@
-//! Forwards proposals and reads from a follower to the leader over one pipe.
+//! Forwards proposals or reads from a follower to the leader over one pipe.
+//!
+//! A member has one client for proposals and one for all other requests. Each runs on the runtime of its callers, which
+//! saves a hand-over between threads.
 //!
 //! The pipe is dialed on demand. If it breaks while the leader is unchanged, the pending proposals of that term are
 //! resent, and the leader deduplicates them. Reads fail immediately, because they are cheap to retry. This module does
@@ -14,6 +17,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// Maximum number of messages that are queued for the pipe; further senders wait.
@@ -45,8 +49,9 @@ enum FirstMessage {
     Stopped,
 }
 
-/// Spawns the forwarding task and returns the sender of its queue.
+/// Spawns the forwarding task and returns the sender of its queue. It resends the pending proposals of `waiters`.
 pub fn start(
+    runtime: &Handle,
     own: MemberId,
     consensus: Consensus,
     network: Arc<dyn PeerNetwork>,
@@ -65,8 +70,18 @@ pub fn start(
         requests: BTreeMap::new(),
         sent: None,
     };
-    tokio::spawn(client.run(receive));
+    runtime.spawn(client.run(receive));
     send
+}
+
+/// Like [`start`], on the current runtime and for everything but proposals.
+pub fn start_for_requests(
+    own: MemberId,
+    consensus: Consensus,
+    network: Arc<dyn PeerNetwork>,
+) -> mpsc::Sender<ForwardMessage> {
+    let no_proposals = Arc::new(ProposalWaiters::new(0));
+    start(&Handle::current(), own, consensus, network, no_proposals)
 }
 
 struct ForwardClient {

@@ -13,6 +13,7 @@ use almadia_command::{
     Actor, Command, Kind, LeaseCheckpoint, LeaseId, LeaseRemaining, LeaseRevoke, LogIndex, Term,
 };
 use almadia_consensus::{Consensus, LeaderState};
+use almadia_store::LeaseTable;
 use almadia_store::Refusal;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -38,6 +39,8 @@ pub(crate) struct LessorContext {
     pub proposals: ProposalQueue,
     /// The applied index. It is updated after the corresponding view is published.
     pub applied: watch::Receiver<LogIndex>,
+    /// Signals changes of the leases, after their view is published.
+    pub leases: watch::Receiver<LeaseTable>,
 }
 
 /// The result of asking for a lease's remaining TTL.
@@ -323,7 +326,7 @@ impl LessorTask {
             let is_running = tokio::select! {
                 changed = self.standing.changed() => changed.is_ok(),
                 // The time of a new lease starts when its grant is applied.
-                changed = self.parts.applied.changed() => changed.is_ok(),
+                changed = self.parts.leases.changed() => changed.is_ok(),
                 () = self.lessor.inner.work_due.notified() => true,
                 Some(left) = revoking.join_next() => {
                     let left = left.expect("revoking does not panic");
