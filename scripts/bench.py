@@ -39,6 +39,7 @@ from large_archive import large_archive
 from large_snapshot import large_snapshot
 from lost_disks import lost_disks
 from pair import pair
+from put_cost import put_cost
 from restore_points import restore_points
 from retained_history import retained_history
 from tenants import tenants
@@ -59,6 +60,7 @@ SUITES: dict[str, Callable[[], None]] = {
         "Measures the latency of puts. ALMADIA_ETCDCTL_BIN names the etcdctl that takes snapshots.\n"
         "With PLOT_DIR, gnuplot draws latency against rate into that directory.",
         latency.three_members, latency.one_member, latency.closed_loop, latency.background, deletion, tenants, pair,
+        put_cost,
     ),
     "fairness": table(
         "Measures fairness under overload, quotas and `almadia du`. kubernetes/flood.py floods a real API server.",

@@ -17,6 +17,7 @@ import small_device
 from deletion import deletion
 from harness import Options, Row, TableRow, machine, run
 from manual import ROOT, rewritten_pages
+from put_cost import put_cost
 from recovery import failover, footprint
 from tenants import tenants
 
@@ -42,6 +43,7 @@ def idle(options: Options) -> Iterator[Row]:
 BENCHMARKS = {
     "conditions": conditions,
     "closed-loop": latency.closed_loop,
+    "put-cost": put_cost,
     "three-members": latency.three_members,
     "one-member": latency.one_member,
     "background": latency.background,

@@ -1,6 +1,7 @@
 """Measures Almadia as the store of a large Kubernetes cluster, and prints Markdown tables.
 
   soak          three members with TLS, through a backup, leader changes, restarts and a member's replacement
+  backup        the same cluster, with only the backup
   large-member  one member whose data is much larger than its memory budget, and its restart
   write-cost    the latency of puts at a fixed rate, and the CPU time of each thread
 
@@ -11,12 +12,12 @@ docs/guides/bench.md explains the measurements.
 from harness import note
 from scale_options import parse_options
 from scale_report import report
-from scale_run import large_member, soak
+from scale_run import backup, large_member, soak
 from write_cost import write_cost
 
 from lib.outcome import make_timeouts_retryable, retryable
 
-BENCHMARKS = {"soak": soak, "large-member": large_member, "write-cost": write_cost}
+BENCHMARKS = {"soak": soak, "backup": backup, "large-member": large_member, "write-cost": write_cost}
 
 
 def main() -> None:

@@ -44,15 +44,16 @@ class Operations:
 
     def backup(self) -> str:
         member = self._follower()
-        with tempfile.TemporaryDirectory(dir=member.root) as directory:
-            command = [self._options.generator, "backup", "create", directory, f"--endpoints={member.url}"]
-            command += ["--timeout=5m", *client_flags(self._cluster)]
-            if self._options.backup_rate:
-                command.append(f"--max-rate={self._options.backup_rate}")
-            done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=self._timeout)
-            if done.returncode:
-                fail(f"the backup exited with code {done.returncode}: {done.stderr[-1000:]}")
-            size = sum(file.stat().st_size for file in (member.root / directory).rglob("*"))
+        # It stays until the end, because deleting it can stall the disk of the members.
+        directory = tempfile.mkdtemp(dir=member.root)
+        command = [self._options.generator, "backup", "create", directory, f"--endpoints={member.url}"]
+        command += ["--timeout=5m", *client_flags(self._cluster)]
+        if self._options.backup_rate:
+            command.append(f"--max-rate={self._options.backup_rate}")
+        done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=self._timeout)
+        if done.returncode:
+            fail(f"the backup exited with code {done.returncode}: {done.stderr[-1000:]}")
+        size = sum(file.stat().st_size for file in (member.root / directory).rglob("*"))
         return f"{member.name}, {size / 1e9:.2f} GB"
 
     def transfer_leadership(self) -> str:

@@ -11,22 +11,24 @@ from typing import Any
 from lib.member import ALMADIA
 
 SIZES = {
-    "nodes": "Kubernetes nodes; every 100 cause 13 writes a second (default: 100000)",
-    "objects": "stored objects (default: 10000000; write-cost: 200000)",
+    "nodes": "Kubernetes nodes; every 100 cause 13 writes a second (default: 100000; backup: 25000)",
+    "objects": "stored objects (default: 10000000; backup: 3000000; write-cost: 200000)",
     "object_bytes": "size of a filler object (default: 2048; soak: 400)",
-    "seconds": "duration of the load (default: 3600; large-member: 660; write-cost: 40)",
+    "seconds": "duration of the load (default: 3600; backup: 420; large-member: 660; write-cost: 40)",
     "compaction_seconds": "time between compactions (default: 300)",
     "budget_mib": "memory budget of each member, except in write-cost (default: 4096)",
 }
 # The defaults, in the order of SIZES.
 FULL = {
     "soak": (100_000, 10_000_000, 400, 3600, 300, 4096),
+    "backup": (25_000, 3_000_000, 2048, 420, 300, 4096),
     "large-member": (100_000, 10_000_000, 2048, 660, 300, 4096),
     "write-cost": (100_000, 200_000, 2048, 40, 300, 4096),
 }
 # Only the first compaction is due, which cannot overtake a watcher on a slow machine.
 SHORT = {
     "soak": (500, 5000, 400, 30, 16, 256),
+    "backup": (500, 5000, 2048, 5, 10, 256),
     "large-member": (500, 5000, 2048, 3, 10, 256),
     "write-cost": (500, 1000, 2048, 2, 10, 256),
 }
@@ -73,7 +75,7 @@ def parse_options(description: str | None) -> list[ScaleOptions]:
     add("--generator", metavar="BIN", help="the binary that generates the load (default: the members' binary)")
     add("--etcd", default=os.environ.get("ALMADIA_ETCD_BIN"), metavar="BIN", help="for write-cost: measure etcd too")
     add("--member-flag", dest="member_flags", action="append", default=[], metavar="FLAG", help="may be repeated")
-    add("--backup-rate", metavar="SIZE", help="for soak: --max-rate of the backup (default: none)")
+    add("--backup-rate", metavar="SIZE", help="--max-rate of the backup (default: none)")
     add("--compressible", action="store_true", help="objects compress almost 2:1 instead of not at all")
     add("--short", action="store_true", help="small sizes; checks results, but no time or memory")
     add("--out", type=Path, metavar="DIR", help="for tables, samples and logs (default: a new temporary directory)")

@@ -151,7 +151,7 @@ class Results:
                 result = f"at {span.start:.0f} s, {end['subject']}: {verb} after {end['seconds']:.1f} s"
                 limit = SECONDS_MAX.get(name)
                 is_met = end["seconds"] <= limit if limit else None
-                if self.options["name"] == "soak" and span.start + end["seconds"] > self._seconds:
+                if self.options["name"] != "large-member" and span.start + end["seconds"] > self._seconds:
                     result, is_met = result + ", but the load had ended", False
                 yield Row(name, f"{limit} s" if limit else "", result, is_met=is_met)
             if not (intervals := self._select([span], [])):

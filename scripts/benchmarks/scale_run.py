@@ -48,6 +48,15 @@ def soak(options: ScaleOptions) -> list[Row]:
     return _measure(options, 3, script)
 
 
+def backup(options: ScaleOptions) -> list[Row]:
+    def script(run: ScaleRun) -> None:
+        run.wait_until(0.15 * options.seconds)
+        run.perform(names.BACKUP, Operations(run.cluster, options).backup)
+        run.wait_for_end()
+
+    return _measure(options, 3, script)
+
+
 def large_member(options: ScaleOptions) -> list[Row]:
     def script(run: ScaleRun) -> None:
         run.wait_for_end()

@@ -1,0 +1,48 @@
+"""Counts the context switches of a put, and measures the CPU time that the store's threads spend on it."""
+
+import collections
+import contextlib
+import statistics
+from collections.abc import Iterator
+from pathlib import Path
+
+import latency
+from harness import Options, Row
+
+from lib.cluster import Cluster
+
+SWITCHES, STORE_US = "context switches", "µs of CPU time in the apply and storage threads"
+STORE_THREADS = ("apply", "keeper")
+
+
+def put_cost(options: Options) -> Iterator[Row]:
+    """Context switches per put at 1,000 puts/s, and the store's CPU time per put with 1,024 clients."""
+    with latency.clusters_of(latency.systems(options), 3) as clusters:
+        yield _row("1,000 puts/s", SWITCHES, clusters, options, rate=options.size(1000, 100))
+        ours = {name: cluster for name, cluster in clusters.items() if name != "etcd"}
+        yield _row("1,024 clients", STORE_US, ours, options)
+
+
+def _row(title: str, counter: str, clusters: dict[str, Cluster], options: Options, **load: object) -> Row:
+    # A round of the closed loop includes a checkpoint.
+    load |= {"clients": options.size(1024, 4), "duration": options.size(6, 1)}
+    rounds = collections.defaultdict(list)
+    for _ in range(options.rounds):
+        for name, cluster in clusters.items():
+            revision, before = cluster[0].revision(), _counters(cluster)[counter]
+            latency.measure(name, cluster, "put", **load)
+            rounds[name].append((_counters(cluster)[counter] - before) / (cluster[0].revision() - revision))
+    result = "; ".join(f"{name} {statistics.mean(counts):.1f}" for name, counts in rounds.items())
+    return Row(f"{title}: {counter} per put", "", result)
+
+
+def _counters(cluster: Cluster) -> dict[str, float]:
+    """Returns the totals of all members. Context switches include preemptions."""
+    totals = {SWITCHES: 0.0, STORE_US: 0.0}
+    for thread in (thread for member in cluster for thread in Path(f"/proc/{member.pid}/task").iterdir()):
+        with contextlib.suppress(OSError):
+            run_ns, _, switches = map(int, (thread / "schedstat").read_text().split())
+            totals[SWITCHES] += switches
+            if (thread / "comm").read_text().strip() in STORE_THREADS:
+                totals[STORE_US] += run_ns / 1000
+    return totals
