@@ -146,7 +146,6 @@ impl DiskStore {
     /// Publishes the segments of the current manifest to the store, which may then evict their records.
     fn publish_segments(&self, revision: Revision, written: &[Arc<OpenSegment>]) {
         let Some(pager) = &self.pager else { return };
-        pager.free_unused();
         let named = &self.current.segments;
         let is_named = |info: &SegmentInfo| {
             named.get(named.partition_point(|other| other.first < info.first)) == Some(info)

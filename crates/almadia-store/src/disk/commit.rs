@@ -53,6 +53,7 @@ impl DiskStore {
         let dropped = self
             .previous
             .replace(std::mem::replace(&mut self.current, manifest));
+        self.free_unused();
         self.prune(dropped);
         self.discard_obsolete_incoming();
         Ok(())

@@ -253,9 +253,7 @@ impl DiskStore {
     /// On a disk error the rewrite is abandoned, the state is unchanged, and a later call starts over. An unreadable
     /// segment is first repaired from `view`; see [`DiskStore::scrub`].
     pub fn collect_garbage(&mut self, view: &View) -> Result<bool, StorageError> {
-        if let Some(pager) = &self.pager {
-            pager.free_unused();
-        }
+        self.free_unused();
         if view.applied().0 < self.current.applied.0 {
             return Ok(false);
         }
@@ -347,8 +345,16 @@ impl DiskStore {
         Ok(self.free_bytes())
     }
 
+    /// Closes the replaced segments, and frees the range tombstones, that no view has any longer.
+    pub(super) fn free_unused(&self) {
+        if let Some(pager) = &self.pager {
+            pager.free_unused();
+        }
+    }
+
     /// Returns the free space, which is unlimited if the volume does not report its size.
     pub(super) fn free_bytes(&self) -> u64 {
+        self.free_unused();
         let space = self.disk.space().ok().filter(|space| space.total_bytes > 0);
         space.map_or(u64::MAX, |space| space.free_bytes)
     }
