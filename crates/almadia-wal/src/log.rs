@@ -222,16 +222,14 @@ impl SharedLog {
         }
     }
 
-    /// Waits up to `limit` for a request or close, ignoring hints. Returns true if there is a request.
-    pub(crate) fn wait_for_request(&self, limit: Duration) -> bool {
+    /// Waits up to `limit` for a request or close, ignoring hints.
+    pub(crate) fn wait_for_request(&self, limit: Duration) {
         let mut state = self.lock();
         state.is_writer_idle = false;
         if state.queue.is_empty() && !state.is_closing {
             state.is_writer_waiting = true;
-            let waited = self.work_available.wait_timeout(state, limit);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            drop(self.work_available.wait_timeout(state, limit));
         }
-        !state.queue.is_empty()
     }
 
     /// Waits for a request, a hint newer than `stored_hint`, or close. Returns false once closed and drained.

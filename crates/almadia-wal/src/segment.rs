@@ -101,7 +101,7 @@ impl UnfinishedSpare {
             }
             Ok(end == *bytes)
         };
-        // Its space may be needed elsewhere. The next start also removes an incomplete spare.
+        // Its space may be needed elsewhere. After a crash, the next start removes it or uses it as a smaller spare.
         fill().inspect_err(|_| drop(disk.remove(name)))
     }
 }

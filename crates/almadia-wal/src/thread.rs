@@ -15,9 +15,6 @@ const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a commit hint waits for the next group to carry it, which saves a wake-up and a write.
 const HINT_DELAY: Duration = Duration::from_millis(1);
 
-/// Replaces [`HINT_DELAY`] as long as each group follows in time.
-const BUSY_HINT_DELAY: Duration = Duration::from_millis(5);
-
 /// Handle to the WAL thread.
 #[derive(Debug)]
 pub struct WalThread {
@@ -37,12 +34,10 @@ impl WalThread {
 /// Starts the thread `wal`. It ends when the log is closed or fails.
 pub fn spawn_thread(mut writer: Writer) -> io::Result<WalThread> {
     let run = move || {
-        let mut hint_delay = HINT_DELAY;
         while writer.has_work() || writer.shared.wait(writer.stored_hint()) {
             let has_written = writer.step()?;
             if has_written && !writer.has_unfinished_requests() {
-                let is_busy = writer.shared.wait_for_request(hint_delay);
-                hint_delay = if is_busy { BUSY_HINT_DELAY } else { HINT_DELAY };
+                writer.shared.wait_for_request(HINT_DELAY);
             } else if writer.waits_for_room() && !writer.shared.wait_for_space(SPACE_POLL_INTERVAL) {
                 // The log closes. Waiting calls were never acknowledged, and now return an error.
                 return Ok(());

@@ -6,6 +6,7 @@
 use super::{DiskState, Maintenance};
 use almadia_consensus::{BackgroundJob, Urgency};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 impl DiskState {
     /// Whether spare files can wait without the risk that other files take their space.
@@ -22,15 +23,16 @@ impl Maintenance {
                 0 => Urgency::High,
                 _ => Urgency::Low,
             };
-            let wal = self.wal.clone();
-            let slice = self.keeper.run(move |_| wal.fill_spare());
-            let filled = self
-                .keeper
-                .scheduler()
-                .run(BackgroundJob::WalPreallocation, urgency, slice);
-            if !matches!(filled.await, Ok(Ok(()))) {
+            let (wal, scheduler) = (self.wal.clone(), self.keeper.scheduler().clone());
+            let filled = self.keeper.run(move |_| {
+                let slice = scheduler.begin(BackgroundJob::WalPreallocation);
+                wal.fill_spare().map(|()| slice.end(urgency))
+            });
+            match filled.await {
+                Ok(Ok(Duration::ZERO)) => {}
+                Ok(Ok(pause)) => tokio::time::sleep(pause).await,
                 // The next attempt prepares all files at once, and reports the error.
-                return files.has_ample_space.store(false, Ordering::Relaxed);
+                _ => return files.has_ample_space.store(false, Ordering::Relaxed),
             }
         }
         std::future::pending().await
