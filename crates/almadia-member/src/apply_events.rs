@@ -70,7 +70,7 @@ struct BatchSink {
     waiters: Arc<ProposalWaiters>,
     views: ViewHandle,
     batches: mpsc::UnboundedSender<AppliedBatch>,
-    /// The batches that were sent but are not settled. A later term that overtook them would report them as lost.
+    /// The batches that were sent but are not settled. No outcome may overtake them.
     queued_count: Arc<AtomicUsize>,
     /// The term of the last forwarded batch. Only the single apply worker updates it, so there is no race.
     last_term: AtomicU64,
