@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 COMMITTED = Path(".ci/history.txt")
 LOCAL = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "almadia-tools/ci-history.txt"
+RECORDED_VARIABLES = ("SEARCH_PERCENT", "KUBERNETES_RELEASE")
 
 
 class Turn(NamedTuple):
@@ -17,6 +18,8 @@ class Turn(NamedTuple):
     time: str = ""
     commit: str = ""
     result: str = ""
+    # How the run differed from the default, as NAME=VALUE words.
+    conditions: str = ""
 
 
 def load() -> dict[str, Turn]:
@@ -25,20 +28,22 @@ def load() -> dict[str, Turn]:
     for file in filter(Path.exists, (COMMITTED, LOCAL)):
         for line in file.read_text().splitlines():
             match line.split():
-                case [name, time, commit, "passed" | "skipped" as result]:
-                    turns[name] = max(turns.get(name, Turn()), Turn(time, commit, result))
+                case [name, time, commit, "passed" | "skipped" as result, *conditions]:
+                    turns[name] = max(turns.get(name, Turn()), Turn(time, commit, result, " ".join(conditions)))
     return turns
 
 
 def format_line(name: str, turn: Turn) -> str:
-    return f"{name:<26} {' '.join(turn)}\n"
+    return f"{name:<26} {' '.join(turn).rstrip()}\n"
 
 
-def record(name: str, commit: str, result: str) -> None:
+def record(name: str, commit: str, result: str, binary_commit: str | None) -> None:
     now = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
+    settings = {"binary": binary_commit} | {variable: os.environ.get(variable) for variable in RECORDED_VARIABLES}
+    conditions = " ".join(f"{setting}={value}" for setting, value in settings.items() if value)
     LOCAL.parent.mkdir(parents=True, exist_ok=True)
     with LOCAL.open("a") as file:
-        file.write(format_line(name, Turn(now, commit[:12], result)))
+        file.write(format_line(name, Turn(now, commit[:12], result, conditions)))
 
 
 def save(names: list[str]) -> None:

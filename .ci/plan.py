@@ -117,6 +117,13 @@ def with_prerequisites(stages: list[Stage]) -> list[Stage]:
     return list(ordered.values())
 
 
+def without_prerequisite(stages: list[Stage], name: str) -> list[Stage]:
+    return [
+        dataclasses.replace(stage, prerequisite=None) if (stage.prerequisite or stage).name == name else stage
+        for stage in stages
+    ]
+
+
 def reserved_after(stage: Stage, stages: list[Stage]) -> int:
     """Returns the seconds that a stage must leave for the due stages after it."""
     return 0 if stage.is_due else sum(later.seconds for later in stages[stages.index(stage) :] if later.is_due)

@@ -93,9 +93,19 @@ def group_is_running(group: int) -> bool:
     return False
 
 
+def commit_of(binary: Path) -> str:
+    try:
+        version = subprocess.check_output([binary.resolve(), "--version"], text=True)
+    except (OSError, subprocess.CalledProcessError) as error:
+        sys.exit(f"ci: --binary: {error}")
+    found = re.search(r"\(commit (\w+)", version)
+    return found[1] if found else "unknown"
+
+
 class Runner:
     def __init__(self, options: argparse.Namespace, logs: Path, commit: str, stages: list[Stage]) -> None:
         self.options, self.logs, self.commit, self.stages = options, logs, commit, stages
+        self.binary_commit = commit_of(options.binary) if options.binary else None
         self.report = Report()
         self.passed: set[str] = set()
         self.started_at = time.monotonic()
@@ -172,7 +182,7 @@ class Runner:
 
     def record(self, stage: Stage, result: str) -> None:
         if stage.tier != "always":
-            history.record(stage.name, self.commit, result)
+            history.record(stage.name, self.commit, result, self.binary_commit)
 
     def warn(self, text: str) -> None:
         self.report.warnings.append(text)
@@ -224,6 +234,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("names", nargs="*", metavar="STAGE", help="run only these stages")
     parser.add_argument("--plan", action="store_true", help="print the stages in order, and run nothing")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
+    parser.add_argument("--binary", type=Path, metavar="FILE", help="test this release build instead of building one")
     parser.add_argument("--budget", type=float, default=BUDGET_SECONDS, metavar="SECONDS", help="default: %(default)s")
     parser.add_argument("--deadline", type=float, default=DEADLINE_SECONDS, metavar="SECONDS", help="for fixed stages")
     parser.add_argument("--save-history", action="store_true", help=f"update {history.COMMITTED}, and run nothing")
@@ -254,6 +265,9 @@ def main() -> int:
     commit = plan.git("rev-parse", "HEAD") or "unknown"
     seed = os.environ.setdefault("CI_SEED", str(plan.digest(commit)))
     print(f"ci: commit {commit}, CI_SEED={seed}")
+    if options.binary:
+        os.environ["ALMADIA"] = str(options.binary.resolve())
+        table = plan.without_prerequisite(table, "release")
     stages = plan.with_prerequisites(select_stages(options, table, commit))
     if options.plan:
         print_plan(stages, options.budget)

@@ -11,9 +11,8 @@ import unittest
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-ENVIRONMENT = {
-    name: value for name, value in os.environ.items() if not re.match("FULL$|CI_|GIT_|ALMADIA_ARTEFACTS", name)
-}
+RUNNER_SETTINGS = "FULL$|CI_|GIT_|ALMADIA_ARTEFACTS|SEARCH_PERCENT|KUBERNETES_RELEASE"
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not re.match(RUNNER_SETTINGS, name)}
 
 
 def stage(name: str, command: str = "true", tier: str = "always", seconds: int = 100, paths: str = "") -> str:
@@ -164,6 +163,17 @@ class RunnerTest(unittest.TestCase):
         self.assertEqual(self.run_ci(stages, "--budget=500"), (0, []))
         self.assertEqual(self.run_ci([stage("a", "false"), *dependents], "--keep-going"), (1, ["a"]))
         self.assertEqual(self.run_ci(dependents), (1, []))
+
+    def test_a_supplied_binary_replaces_the_build_and_is_recorded(self) -> None:
+        binary = self.root / "almadia"
+        binary.write_text("#!/bin/sh\necho 'almadia 1.0.0 (commit 0123abcd)'")
+        binary.chmod(0o755)
+        stages = [stage("release", tier="changed"), stage("b", f"[ $ALMADIA = {binary} ]", tier="full+release")]
+        self.assertEqual(self.run_ci(stages, "--binary=missing", "b"), (1, []))
+        self.assertEqual(self.run_ci(stages, "--binary=almadia", "b", SEARCH_PERCENT="10"), (0, ["b"]))
+        self.run_ci(stages, "--save-history")
+        saved = (self.root / ".ci/history.txt").read_text()
+        self.assertRegex(saved, r"^b .* passed binary=0123abcd SEARCH_PERCENT=10\n$")
 
     def test_named_stages_and_the_plan(self) -> None:
         stages = [stage("a"), stage("b", tier="full")]
