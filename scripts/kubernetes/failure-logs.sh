@@ -13,6 +13,11 @@ print_failure_logs() {
         echo "--- ${log#"$2"/}"
         tail -n 40 "$log"
     done
+    echo "--- the addresses of the pods, and those that DNS has"
+    kubectl get pods,endpointslices --all-namespaces --request-timeout 5s --output wide || true
+    for log in "$2"/{kube-controller-manager,coredns}.log; do
+        if [ -e "$log" ]; then tail --verbose -n 20 "$log"; fi
+    done
     # A container that could not be created has no log of its own.
     for log in "$2"/machine-*/kubelet.log; do
         echo "--- the last error from each source line in ${log#"$2"/}"

@@ -221,10 +221,21 @@ start_control_plane() {
     make_network
     start_store
     start_api_server "$store"
+    start_controllers
+}
+
+# start_controllers [FLAG…]: the clients of the API server, with these flags for the controller manager.
+start_controllers() {
     start kube-controller-manager "$programs/kube-controller-manager" --kubeconfig "$settings/admin.conf" --root-ca-file "$settings/ca.crt" \
-        --service-account-private-key-file "$settings/accounts.key" --leader-elect=false --bind-address 127.0.0.1
+        --service-account-private-key-file "$settings/accounts.key" --leader-elect=false --bind-address 127.0.0.1 "$@"
     start kube-scheduler "$programs/kube-scheduler" --kubeconfig "$settings/admin.conf" --leader-elect=false --bind-address 127.0.0.1
     start coredns "$programs/coredns" -conf "$settings/Corefile"
+}
+
+# restart_controllers [FLAG…]: this also ends the backoff in which their caches are stale after an API server restart.
+restart_controllers() {
+    stop kube-controller-manager kube-scheduler coredns
+    start_controllers "$@"
 }
 
 # add_machines COUNT

@@ -103,6 +103,25 @@ row_api_requests() {
     ((requests >= 3 && requests <= 15)) || fail "three idle members read their StatefulSet $requests times in 25 s"
 }
 
+# All pods get new addresses while DNS keeps the old ones. The members must find each other when it catches up.
+row_stale_dns() {
+    inside put stale-dns kept >/dev/null
+    restart_controllers '--controllers=*,-endpointslice-controller'
+    kubectl delete pod almadia-{0,1,2} >/dev/null
+    lacks_quorum() { [ "$(kubectl logs almadia-0 | grep -c 'no leader: quorum')" -ge 2 ]; }
+    wait_for 120 "half a minute without a quorum" lacks_quorum
+    restart_controllers
+    dns_is_current() {
+        [ "$(kubectl get endpointslices -l kubernetes.io/service-name=almadia-peers -o 'jsonpath={..addresses[*]}' | xargs -n 1 | sort)" = \
+            "$(kubectl get pods almadia-{0,1,2} -o 'jsonpath={..status.podIP}' | xargs -n 1 | sort)" ]
+    }
+    wait_for 120 "current DNS records" dns_is_current
+    local begin=$SECONDS
+    [ "$(inside get stale-dns --timeout 30s | tail -n 1)" = kept ] || fail "no quorum although DNS is current"
+    say "the cluster serves $((SECONDS - begin)) s after DNS caught up"
+    kubectl wait --for=condition=Ready pod/almadia-{0,1,2} --timeout 60s >/dev/null
+}
+
 row_helm_test() {
     helm test almadia --logs --timeout 3m >"$work/test" || { tail -n 30 "$work/test" >&2; fail "helm test"; }
     cat "$work/test"

@@ -34,7 +34,7 @@ add_machines 5
 make_volumes
 say "$machines machines are ready"
 
-rows=(store_leader_killed store_moved undo install api_requests helm_test validate scale lost_disk upgrade plain_manifests bucket
+rows=(store_leader_killed store_moved undo install api_requests stale_dns helm_test validate scale lost_disk upgrade plain_manifests bucket
     backup_volume continuous_backup quotas read_replicas cert_manager wildcard guards survivor operator)
 if [ -n "${ROWS:-}" ]; then read -r -a rows <<<"$ROWS"; fi
 for row in "${rows[@]}"; do
