@@ -115,10 +115,11 @@ soak() { ALMADIA_SOAK_SECONDS=$1 cargo test --workspace --test cluster_processes
 # For this machine only and without optimisation, in a third of the time of a release build.
 quick_dist() { TRAIN=0 CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off scripts/dist.sh "$(uname -m)"; }
 
+# With the binary that the release's packages contain.
 static_containers() {
-    local output
-    output=$(scripts/build-musl.sh)
-    ALMADIA=$(tail -n 1 <<<"$output") with_etcd scripts/containers/run.sh
+    mkdir -p "$tools/static"
+    tar -C "$tools/static" --strip-components 1 -xf target/dist/almadia-*-linux-"$(dpkg --print-architecture)".tar.gz
+    ALMADIA=$tools/static/bin/almadia with_etcd scripts/containers/run.sh
 }
 
 # mixed_cluster RELEASE: members of that release together with this one's.
