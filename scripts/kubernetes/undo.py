@@ -75,6 +75,7 @@ def drill(kubernetes: ControlPlane, archive: str, stay_seconds: float) -> None:
     history = ("history", f"/registry/namespaces/{NAMESPACE}", "--from", archive)
     kubernetes.wait_for("the deletion in the archive", lambda: " delete " in almadia(cluster, *history).stdout)
     almadia(cluster, "compact", str(cluster[0].revision()))
+    almadia(cluster, "retention", "erase", "--yes")
     undo = ("undo", "--kubernetes-namespace", NAMESPACE, "--yes")
     if almadia(cluster, *undo, check=False).returncode != 1:
         fail("the undo was not refused without the archive")
