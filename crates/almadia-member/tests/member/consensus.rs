@@ -115,6 +115,23 @@ async fn concurrent_reads_share_confirmation_rounds() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn read_on_follower_does_not_wait_for_forwarding_of_large_put() {
+    let world = TestCluster::new(3);
+    world.start_all().await;
+    let member = world.member(follower_of(&world, world.leader().await));
+    member.propose(put("k", "v")).await.unwrap();
+    // The put takes 200 ms to reach the leader.
+    world.throttle(1000);
+    let read = async {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        tokio::time::timeout(Duration::from_millis(100), member.read_barrier()).await
+    };
+    let (written, read) = tokio::join!(member.propose(put("k", &"v".repeat(200_000))), read);
+    written.unwrap();
+    read.expect("reads have their own connection").unwrap();
+}
+
 fn frame_is(frame: &almadia_test_cluster::RecordedFrame, lane: Lane, from: MemberId) -> bool {
     (frame.lane, frame.from) == (lane, from)
 }

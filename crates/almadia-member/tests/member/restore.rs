@@ -51,6 +51,23 @@ fn restored(bytes: &[u8], token: u8, name: &str) -> (MemDisk, RestoredMember) {
     (disk, restored)
 }
 
+#[tokio::test(start_paused = true)]
+async fn time_between_reads_of_backup_counts_towards_its_pause() {
+    let world = TestCluster::new(1);
+    world.start_all().await;
+    let backup = world.member(world.leader().await).backup().await.unwrap();
+    let timed_read = async |offset| {
+        let started_at = tokio::time::Instant::now();
+        backup.read(offset, 1).await.unwrap();
+        started_at.elapsed()
+    };
+    timed_read(0).await;
+    let pause = timed_read(1).await;
+    assert!(!pause.is_zero(), "consecutive reads are paced");
+    tokio::time::sleep(pause).await;
+    assert!(timed_read(2).await.is_zero(), "the pause has already passed");
+}
+
 /// The new cluster has exactly the writes from before the backup, and its revisions exceed all earlier ones.
 #[tokio::test(start_paused = true)]
 async fn backup_is_restored_as_a_new_cluster() {
