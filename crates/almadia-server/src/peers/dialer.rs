@@ -233,7 +233,18 @@ impl PeerDialer {
 
 impl PeerNetwork for PeerDialer {
     fn dial(&self, to: PeerAddress, lane: Lane) -> DialFuture {
-        Box::pin(self.clone().connect(to, lane))
+        let dialer = self.clone();
+        Box::pin(async move {
+            let dialed = dialer.connect(&to, lane).await;
+            // Raft retries silently. Every leader and candidate dials the control lane, and no founding member does.
+            if let Err(error) = &dialed
+                && lane == Lane::Control
+                && dialer.log_throttle.is_due(&format!("dial {}", to.member))
+            {
+                tracing::warn!(peer = to.name, peer_id = %to.member, %error, "cannot connect to a peer");
+            }
+            dialed
+        })
     }
 
     fn dns_or_certificate_error(&self, peer: MemberId) -> Option<String> {

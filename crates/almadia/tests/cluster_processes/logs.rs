@@ -1,4 +1,4 @@
-//! Tests that a member continues when its log output fails.
+//! Tests what a member logs, and that it continues when its log output fails.
 
 use crate::deployment::{Deployment, PATIENCE};
 use crate::metrics::{fetch, value};
@@ -74,6 +74,26 @@ async fn members_keep_serving_when_log_output_fails() {
     for ordinal in 0..3 {
         let status = deployment.cluster.stop(ordinal, Duration::from_secs(30)).unwrap();
         assert!(status.success(), "almadia-{ordinal}: {status}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_without_quorum_logs_address_and_error_of_each_peer() {
+    let mut deployment = Deployment::planned(3);
+    (0..3).for_each(|ordinal| deployment.cluster.start(ordinal).unwrap());
+    deployment.all_serve().await;
+    deployment.cluster.kill(&[0, 1, 2]);
+    deployment.clear_log(0);
+    deployment.cluster.start(0).unwrap();
+    deployment.says(0, "no leader: quorum is not active").await;
+    let log = deployment.cluster.last_words(0, usize::MAX);
+    for peer in ["almadia-1", "almadia-2"] {
+        let words = ["cannot connect to a peer", peer, "(127.0.0.1:"];
+        let lines = log
+            .iter()
+            .filter(|line| words.iter().all(|word| line.contains(word)));
+        // It has dialed many times by now. Only a slow run reaches the repetition after 30 s.
+        assert!((1..=2).contains(&lines.count()), "{log:#?}");
     }
 }
 

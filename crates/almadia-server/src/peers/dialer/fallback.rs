@@ -20,7 +20,7 @@ use tracing::warn;
 const DIAL_HEAD_START: Duration = Duration::from_millis(50);
 
 impl PeerDialer {
-    pub(super) async fn connect(self, to: PeerAddress, lane: Lane) -> Result<Pipe, DialError> {
+    pub(super) async fn connect(&self, to: &PeerAddress, lane: Lane) -> Result<Pipe, DialError> {
         let hello = self.who.hello(to.member, &to.name, lane as u8);
         let dial_failed = Notify::new();
         let mut dialed = pin!(self.connect_to_registered(&to.urls, &hello));
