@@ -138,7 +138,7 @@ impl Settings {
             .with_force_new_cluster(force_new_cluster(values)?)
             .with_wal_dir(wal_dir.clone())
             .with_batch_delay(batch_delay(values)?)
-            .with_max_cluster_version(max_cluster_version(values)?)
+            .with_max_cluster_version(max_cluster_version(values, &mut warnings)?)
             .with_leader_priority(leader_priority::read(values, &server.name)?);
         let auth_token = auth_token(values, &mut warnings)?;
         warnings.extend(checked.warnings());
@@ -303,7 +303,16 @@ fn batch_delay(values: &RawSettings) -> Result<BatchDelay, ConfigError> {
         .ok_or_else(|| ConfigError::new(format!("--max-batch-delay must be at most {:?}", BatchDelay::MAX)))
 }
 
-fn max_cluster_version(values: &RawSettings) -> Result<ClusterVersion, ConfigError> {
+fn max_cluster_version(
+    values: &RawSettings,
+    warnings: &mut Vec<String>,
+) -> Result<ClusterVersion, ConfigError> {
+    // Not an error: a unit file may pass an empty value on purpose once the upgrade is finished.
+    if values.text("max-cluster-version").is_some_and(str::is_empty) {
+        let message =
+            "--max-cluster-version is empty: the cluster version may rise, which prevents a rollback";
+        warnings.push(message.to_owned());
+    }
     let range = ClusterVersion::INITIAL.0..=ClusterVersion::LATEST.0;
     let version = values.number("max-cluster-version", range)?;
     Ok(version.map_or(ClusterVersion::LATEST, ClusterVersion))

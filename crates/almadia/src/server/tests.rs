@@ -756,3 +756,19 @@ fn config_file_without_settings_is_reported() {
         assert!(values.warnings.concat().contains("--config-file"), "{file:?}");
     }
 }
+
+#[test]
+fn empty_max_cluster_version_warns_that_nothing_is_held_back() {
+    for (line, is_expected) in [
+        ("--max-cluster-version=", true),
+        ("--max-cluster-version=4", false),
+        ("", false),
+    ] {
+        let warnings = load_all(line, &[], "").unwrap().warnings;
+        assert_eq!(
+            warnings.concat().contains("rollback"),
+            is_expected,
+            "{line}: {warnings:?}"
+        );
+    }
+}
