@@ -117,10 +117,12 @@ def with_prerequisites(stages: list[Stage]) -> list[Stage]:
     return list(ordered.values())
 
 
-def without_prerequisite(stages: list[Stage], name: str) -> list[Stage]:
+def without_stage(stages: list[Stage], name: str) -> list[Stage]:
+    """Removes a stage, also as a prerequisite."""
     return [
         dataclasses.replace(stage, prerequisite=None) if (stage.prerequisite or stage).name == name else stage
         for stage in stages
+        if stage.name != name
     ]
 
 

@@ -267,7 +267,7 @@ def main() -> int:
     print(f"ci: commit {commit}, CI_SEED={seed}")
     if options.binary:
         os.environ["ALMADIA"] = str(options.binary.resolve())
-        table = plan.without_prerequisite(table, "release")
+        table = plan.without_stage(table, "release")
     stages = plan.with_prerequisites(select_stages(options, table, commit))
     if options.plan:
         print_plan(stages, options.budget)

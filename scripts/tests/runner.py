@@ -170,6 +170,7 @@ class RunnerTest(unittest.TestCase):
         binary.chmod(0o755)
         stages = [stage("release", tier="changed"), stage("b", f"[ $ALMADIA = {binary} ]", tier="full+release")]
         self.assertEqual(self.run_ci(stages, "--binary=missing", "b"), (1, []))
+        self.assertEqual(self.run_ci(stages, "--binary=almadia", FULL="1"), (0, ["b"]))
         self.assertEqual(self.run_ci(stages, "--binary=almadia", "b", SEARCH_PERCENT="10"), (0, ["b"]))
         self.run_ci(stages, "--save-history")
         saved = (self.root / ".ci/history.txt").read_text()
