@@ -119,6 +119,7 @@ row_stale_dns() {
     local begin=$SECONDS
     [ "$(inside get stale-dns --timeout 30s | tail -n 1)" = kept ] || fail "no quorum although DNS is current"
     say "the cluster serves $((SECONDS - begin)) s after DNS caught up"
+    inside del stale-dns >/dev/null
     kubectl wait --for=condition=Ready pod/almadia-{0,1,2} --timeout 60s >/dev/null
 }
 
