@@ -13,7 +13,7 @@ almadia=$(scripts/lib/binary.py)
 have() { command -v chromium >/dev/null && command -v chromedriver >/dev/null && /usr/bin/python3 -c 'import selenium' 2>/dev/null; }
 if ! have; then
     log=$(mktemp)
-    if ! { apt-get update -q && apt-get install -qy --no-install-recommends chromium chromium-driver python3-selenium fonts-dejavu-core; } >"$log" 2>&1; then
+    if ! { apt-get update -q && apt-get install -qy -o DPkg::Lock::Timeout=600 --no-install-recommends chromium chromium-driver python3-selenium fonts-dejavu-core; } >"$log" 2>&1; then
         tail -n 5 "$log"
         rm -f "$log"
         echo "browser: SKIPPED: Debian's packages chromium, chromium-driver and python3-selenium cannot be had here" >&2

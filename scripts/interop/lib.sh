@@ -58,7 +58,7 @@ need() {
     if command -v "$1" >/dev/null || [ -e "$1" ]; then return 0; fi
     command -v apt-get >/dev/null || unavailable "$1 is missing and this machine has no apt-get: install it by hand"
     say "$1 is missing: installing $2"
-    apt-get update -q >"$work/apt.log" 2>&1 && apt-get install -qy --no-install-recommends "$2" >>"$work/apt.log" 2>&1 ||
+    apt-get update -q >"$work/apt.log" 2>&1 && apt-get install -qy -o DPkg::Lock::Timeout=600 --no-install-recommends "$2" >>"$work/apt.log" 2>&1 ||
         { tail -n 5 "$work/apt.log" >&2; unavailable "cannot install $2"; }
 }
 

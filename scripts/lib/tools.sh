@@ -20,7 +20,7 @@ need_packages() {
     echo "installing ${missing[*]}"
     local log
     log=$(mktemp)
-    { apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -qy --no-install-recommends "${missing[@]}"; } >"$log" 2>&1 ||
+    { apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -qy -o DPkg::Lock::Timeout=600 --no-install-recommends "${missing[@]}"; } >"$log" 2>&1 ||
         { tail -n 5 "$log" >&2; unavailable "cannot install ${missing[*]}"; }
     rm -f "$log"
 }
