@@ -94,6 +94,12 @@ simulate() { cargo sim --seconds 320 --jobs 2 --twice-every 19 --seeds "$@"; }
 # more_seeds FIRST: the fixed seeds run in parts that fit into the rotation.
 more_seeds() { simulate 80 --from "$1" --at-least-hours 7 --at-least-operations 340000 --at-least-demanded 20 --at-least-at-once 5 --every-fault; }
 
+# search_planted_bugs PERCENT: finds that share of the bugs without their recorded runs. CI_SEED selects them.
+search_planted_bugs() {
+    cargo sim bugs | awk -v percent="$1" -v offset=$((CI_SEED % 100)) '(NR * percent + offset) % 100 < percent' |
+        xargs --max-args 1 --max-procs 2 cargo sim mutants --all --bug
+}
+
 # witness_model [OPTION...]: the model has a workspace of its own, which the other stages do not lint.
 witness_model() {
     local manifest=--manifest-path=models/witness/Cargo.toml
