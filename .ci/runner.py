@@ -235,6 +235,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--plan", action="store_true", help="print the stages in order, and run nothing")
     parser.add_argument("--keep-going", action="store_true", help="continue after a failure")
     parser.add_argument("--binary", type=Path, metavar="FILE", help="test this release build instead of building one")
+    parser.add_argument("--no-prerequisites", action="store_true", help="use what an earlier run has built")
     parser.add_argument("--budget", type=float, default=BUDGET_SECONDS, metavar="SECONDS", help="default: %(default)s")
     parser.add_argument("--deadline", type=float, default=DEADLINE_SECONDS, metavar="SECONDS", help="for fixed stages")
     parser.add_argument("--save-history", action="store_true", help=f"update {history.COMMITTED}, and run nothing")
@@ -268,6 +269,8 @@ def main() -> int:
     if options.binary:
         os.environ["ALMADIA"] = str(options.binary.resolve())
         table = plan.without_stage(table, "release")
+    if options.no_prerequisites:
+        table = [dataclasses.replace(stage, prerequisite=None) for stage in table]
     stages = plan.with_prerequisites(select_stages(options, table, commit))
     if options.plan:
         print_plan(stages, options.budget)

@@ -160,6 +160,7 @@ class RunnerTest(unittest.TestCase):
         dependents = [stage(name, tier="changed+a") for name in "bc"]
         stages = [stage("a", tier="changed", seconds=900), *dependents]
         self.assertEqual(self.run_ci(stages, "b", "c"), (0, ["a", "b", "c"]))
+        self.assertEqual(self.run_ci(stages, "--no-prerequisites", "b"), (0, ["b"]))
         self.assertEqual(self.run_ci(stages, "--budget=500"), (0, []))
         self.assertEqual(self.run_ci([stage("a", "false"), *dependents], "--keep-going"), (1, ["a"]))
         self.assertEqual(self.run_ci(dependents), (1, []))
