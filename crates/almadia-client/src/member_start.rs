@@ -3,10 +3,11 @@
 //! Only the peer URLs are known, so the listen and client URLs are derived from them. The command is not executed.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr};
 
 use almadia_net::url::Url;
 use almadia_proto::etcdserverpb::Member;
+use tokio::net::TcpSocket;
 
 use super::members::is_started;
 
@@ -41,7 +42,11 @@ pub fn command(name: &str, new: &Member, members: &[Member]) -> (String, bool) {
 
 /// Whether this port is free at the moment.
 pub fn is_free(port: u16) -> bool {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+    // The probe does not listen. A process that another thread spawns holds a copy of it until `exec`, and on Linux
+    // only a listening copy would keep the port from the caller.
+    TcpSocket::new_v4().is_ok_and(|probe| {
+        probe.set_reuseaddr(true).is_ok() && probe.bind((Ipv4Addr::LOCALHOST, port).into()).is_ok()
+    })
 }
 
 /// The new member's --initial-cluster: every member with its peer URLs.

@@ -454,6 +454,27 @@ mod tests {
     }
 
     #[test]
+    fn listening_port_is_not_free() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
+        assert!(!is_free(listener.local_addr().expect("an address").port()));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn probed_port_stays_free_while_processes_start() {
+        let port = free_ports(1).expect("a port")[0];
+        let spawner = std::thread::spawn(|| {
+            for _ in 0..200 {
+                Command::new("true").status().expect("true runs");
+            }
+        });
+        while !spawner.is_finished() {
+            assert!(is_free(port), "a child process holds an earlier probe");
+        }
+        spawner.join().expect("no panic");
+    }
+
+    #[test]
     fn self_managed_cluster_ports_differ_in_last_digit() {
         let directory = tempfile::tempdir().expect("a directory");
         let plan = Plan {

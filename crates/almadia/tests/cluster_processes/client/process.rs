@@ -3,12 +3,12 @@
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 
+use almadia_testbed::local::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// An address where no member listens.
 pub fn unused_address() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
+    format!("127.0.0.1:{}", free_ports(1).unwrap()[0])
 }
 
 /// Runs the binary to completion.
