@@ -10,21 +10,9 @@ cd "$(dirname "$0")/../.."
 almadia=$(scripts/lib/binary.py)
 
 # Chromium with its driver and Selenium are Debian's, all three of one release and kept together there.
-have() { command -v chromium >/dev/null && command -v chromedriver >/dev/null && /usr/bin/python3 -c 'import selenium' 2>/dev/null; }
-if ! have; then
-    log=$(mktemp)
-    if ! { apt-get update -q && apt-get install -qy -o DPkg::Lock::Timeout=600 --no-install-recommends chromium chromium-driver python3-selenium fonts-dejavu-core; } >"$log" 2>&1; then
-        tail -n 5 "$log"
-        rm -f "$log"
-        echo "browser: SKIPPED: Debian's packages chromium, chromium-driver and python3-selenium cannot be had here" >&2
-        exit 3
-    fi
-    rm -f "$log"
-    if ! have; then
-        echo "browser: SKIPPED: Chromium, its driver or Selenium is not there although it was installed" >&2
-        exit 3
-    fi
-fi
+source scripts/lib/tools.sh
+need_packages chromium=chromium chromedriver=chromium-driver /usr/lib/python3/dist-packages/selenium=python3-selenium \
+    /usr/share/fonts/truetype/dejavu/DejaVuSans.ttf=fonts-dejavu-core
 
 artefacts=${ALMADIA_ARTEFACTS:-target/console}
 mkdir -p "$artefacts"

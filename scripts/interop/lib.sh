@@ -54,13 +54,7 @@ trap 'exit 130' INT
 trap 'exit 143' TERM
 
 # need COMMAND-OR-FILE PACKAGE: installs Debian's PACKAGE when that is not there.
-need() {
-    if command -v "$1" >/dev/null || [ -e "$1" ]; then return 0; fi
-    command -v apt-get >/dev/null || unavailable "$1 is missing and this machine has no apt-get: install it by hand"
-    say "$1 is missing: installing $2"
-    apt-get update -q >"$work/apt.log" 2>&1 && apt-get install -qy -o DPkg::Lock::Timeout=600 --no-install-recommends "$2" >>"$work/apt.log" 2>&1 ||
-        { tail -n 5 "$work/apt.log" >&2; unavailable "cannot install $2"; }
-}
+need() { (. "$checkout/scripts/lib/tools.sh" && need_packages "$1=$2") || exit; }
 
 # Sets `etcd`, `etcdctl` and, if it is the one to be tested, `almadia`; prints their versions.
 find_programs() {
