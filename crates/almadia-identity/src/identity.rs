@@ -10,6 +10,7 @@ use almadia_command::{ClusterId, GroupId, MemberId};
 use almadia_disk::{Disk, DiskError};
 use bytes::{Buf, BufMut};
 use prost::Message;
+use std::io::ErrorKind;
 
 /// The file's name in the data directory.
 pub const IDENT_FILE: &str = "IDENT";
@@ -22,6 +23,8 @@ const RETIRED_FILE: &str = "RETIRED";
 /// Names of the log and store files in a data directory.
 const MANIFEST_PREFIX: &str = "MANIFEST-";
 const OWNED_DIRECTORIES: [&str; 3] = ["wal", "seg", "retained"];
+/// Snapshots in transit. They hold the cluster's data, but no state of this member.
+const TRANSFER_DIRECTORIES: [&str; 2] = ["snap-in", "snap-out"];
 
 /// etcd's data directories, which must be imported first. Ignoring them would look like the loss of all keys.
 pub(crate) const ETCD_DIRECTORIES: [&str; 2] = ["member/wal", "member/snap"];
@@ -267,7 +270,6 @@ impl Identity {
         }
         if !has(disk, RETIRED_FILE)? {
             disk.create(RETIRED_FILE)?.sync_all()?;
-            disk.sync_dir("")?;
         }
         finish_retirement(disk)
     }
@@ -309,13 +311,16 @@ fn finish_retirement(disk: &dyn Disk) -> Result<(), IdentityError> {
     if !has(disk, RETIRED_FILE)? {
         return Ok(());
     }
-    for directory in OWNED_DIRECTORIES {
-        let files = disk.list(directory)?;
-        for name in &files {
+    // The marker must be durable before the first removal, even if the process that created it was killed.
+    disk.sync_dir("")?;
+    for directory in OWNED_DIRECTORIES.into_iter().chain(TRANSFER_DIRECTORIES) {
+        for name in disk.list(directory)? {
             disk.remove(&format!("{directory}/{name}"))?;
         }
-        if !files.is_empty() {
-            disk.sync_dir(directory)?;
+        // An empty directory needs the sync too: earlier removals from it may not be durable.
+        match disk.sync_dir(directory) {
+            Err(error) if error.cause.kind() == ErrorKind::NotFound => {}
+            synced => synced?,
         }
     }
     let is_owned = |name: &String| {

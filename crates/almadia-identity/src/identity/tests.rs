@@ -163,6 +163,18 @@ fn save_is_atomic_across_power_loss() {
 /// A power loss during a wipe leaves either all data or an empty directory, never an identity without its log.
 #[test]
 fn wipe_is_atomic_across_power_loss() {
+    check_wipe_is_atomic(|disk| Identity::retire(disk).unwrap());
+}
+
+#[test]
+fn wipe_resumed_from_unsynced_marker_is_atomic() {
+    check_wipe_is_atomic(|disk| {
+        disk.create(RETIRED_FILE).unwrap();
+        open(disk, 50).unwrap();
+    });
+}
+
+fn check_wipe_is_atomic(wipe: impl Fn(&MemDisk)) {
     let disk = MemDisk::new();
     let before = open(&disk, 5).unwrap();
     let files = ["wal/1.wal", "wal/2.wal", "seg/1.seg", "MANIFEST-1"];
@@ -176,7 +188,7 @@ fn wipe_is_atomic_across_power_loss() {
         disk.sync_dir(directory).unwrap();
     }
     disk.start_recording();
-    Identity::retire(&disk).unwrap();
+    wipe(&disk);
     let recording = disk.recording().unwrap();
     for step in 0..=recording.steps() {
         for loss in (0..20)
@@ -199,6 +211,32 @@ fn wipe_is_atomic_across_power_loss() {
     }
     Identity::retire(&disk).unwrap();
     assert!(Identity::load(&disk).unwrap().is_none(), "it can be said again");
+}
+
+/// The store, or a wipe that was killed, may have removed a file without syncing its directory.
+#[test]
+fn no_file_returns_after_wipe_and_power_loss() {
+    let mut returned = Vec::new();
+    for directory in ["wal", "seg", "retained", "snap-in", "snap-out"] {
+        for is_removed in [false, true] {
+            let (disk, name) = (MemDisk::new(), format!("{directory}/1"));
+            disk.start_recording();
+            open(&disk, 5).unwrap();
+            disk.create_dir(directory).unwrap();
+            disk.create(&name).unwrap().sync_all().unwrap();
+            disk.sync_dir(directory).unwrap();
+            if is_removed {
+                disk.remove(&name).unwrap();
+            }
+            Identity::retire(&disk).unwrap();
+            let recording = disk.recording().unwrap();
+            let image = recording.image_at_step(recording.steps(), PowerLossMode::DropUnsynced);
+            if !image.list(directory).unwrap().is_empty() {
+                returned.push((directory, is_removed));
+            }
+        }
+    }
+    assert_eq!(returned, []);
 }
 
 proptest! {
