@@ -94,6 +94,12 @@ simulate() { cargo sim --seconds 320 --jobs 2 --twice-every 19 --seeds "$@"; }
 # more_seeds FIRST: the fixed seeds run in parts that fit into the rotation.
 more_seeds() { simulate 80 --from "$1" --at-least-hours 7 --at-least-operations 340000 --at-least-demanded 20 --at-least-at-once 5 --every-fault; }
 
+# all_seeds PART COUNT: each part has its own record, so that a failure or an interruption does not void the others.
+all_seeds() {
+    cargo sim --from $((($1 - 1) * $2 + 1)) --seeds "$2" --seconds 360 --jobs 2 --twice-every 19 --every-fault \
+        --at-least-hours $(($2 / 10)) --at-least-operations $(($2 * 5000)) --at-least-demanded 20 --at-least-at-once 5
+}
+
 # search_planted_bugs PERCENT: finds that share of the bugs without their recorded runs. CI_SEED selects them.
 search_planted_bugs() {
     cargo sim bugs | awk -v percent="$1" -v offset=$((CI_SEED % 100)) '(NR * percent + offset) % 100 < percent' |
