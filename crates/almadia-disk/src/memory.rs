@@ -67,7 +67,7 @@ struct DirectoryChange(Vec<(String, Option<DirectoryEntry>)>);
 struct MemDiskState {
     names: BTreeMap<String, DirectoryEntry>,
     synced_names: BTreeMap<String, DirectoryEntry>,
-    /// Unsynced directory changes, in order. All changes to one name are in the same directory.
+    /// Unsynced directory changes, in order. Each is newer than the synced state of its names.
     unsynced_changes: Vec<DirectoryChange>,
     next_file: FileId,
     /// Incremented at each power loss, which invalidates the open files.
@@ -381,12 +381,13 @@ impl Disk for MemDisk {
         if !dir.is_empty() && !matches!(state.names.get(dir), Some(DirectoryEntry::Directory)) {
             return Err(error("sync directory", dir, ErrorKind::NotFound));
         }
-        let changes = std::mem::take(&mut state.unsynced_changes);
-        let (now, later) = changes.into_iter().partition(|change| change.touches(dir));
-        state.unsynced_changes = later;
-        let now: Vec<DirectoryChange> = now;
-        for change in &now {
-            change.apply(&mut state.synced_names);
+        for change in std::mem::take(&mut state.unsynced_changes) {
+            if change.touches(dir) {
+                change.apply(&mut state.synced_names);
+                change.supersede(&mut state.unsynced_changes);
+            } else {
+                state.unsynced_changes.push(change);
+            }
         }
         state.record(|| RecordedCall::SyncDir(dir.to_owned()));
         Ok(())
@@ -624,6 +625,15 @@ impl DirectoryChange {
                 None => names.remove(name),
             };
         }
+    }
+
+    /// Drops the earlier changes to the same names. A rename between directories becomes durable with either of them,
+    /// and an older change that is pending in the other must not revert it.
+    fn supersede(&self, earlier: &mut Vec<DirectoryChange>) {
+        earlier.retain_mut(|DirectoryChange(parts)| {
+            parts.retain(|(name, _)| self.0.iter().all(|(newer, _)| newer != name));
+            !parts.is_empty()
+        });
     }
 
     fn touches(&self, dir: &str) -> bool {

@@ -291,3 +291,34 @@ fn simulates_misdirected_and_lost_writes() {
     file.write_at(0, b"cd").unwrap();
     assert_eq!(disk.contents("a").unwrap(), b"....ab..");
 }
+
+/// Tries every sequence of up to five calls on two directories.
+#[test]
+fn synced_directory_survives_power_loss() {
+    fn explore(disk: &MemDisk, calls: &str, depth: usize) {
+        for (dir, file, other) in [("a", "a/1", "b/1"), ("b", "b/1", "a/1")] {
+            for call in ["create", "remove", "rename", "link", "sync"] {
+                let (disk, calls) = (disk.copy(), format!("{calls}{call} {dir}; "));
+                let result = match call {
+                    "create" => disk.create(file).map(drop),
+                    "remove" => disk.remove(file),
+                    "rename" => disk.rename(file, other),
+                    "link" => disk.link(file, other),
+                    _ => disk.sync_dir(dir),
+                };
+                let survives =
+                    |loss| disk.after_power_loss(loss).list(dir).unwrap() == disk.list(dir).unwrap();
+                assert!(survives(PowerLossMode::KeepAll), "{calls}");
+                assert!(call != "sync" || survives(PowerLossMode::DropUnsynced), "{calls}");
+                if result.is_ok() && depth > 1 {
+                    explore(&disk, &calls, depth - 1);
+                }
+            }
+        }
+    }
+    let disk = MemDisk::new();
+    disk.create_dir("a").unwrap();
+    disk.create_dir("b").unwrap();
+    disk.sync_dir("").unwrap();
+    explore(&disk, "", 5);
+}
