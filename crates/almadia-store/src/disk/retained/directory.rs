@@ -69,7 +69,7 @@ impl DiskStore {
             series: view.retention.series,
             ..HistoryState::default()
         };
-        let (mut leftovers, mut has_changed) = (Vec::new(), false);
+        let mut leftovers = Vec::new();
         let names = disk.list(DIRECTORY)?;
         for found in names
             .iter()
@@ -82,19 +82,19 @@ impl DiskStore {
             };
             if file.series > state.series || file.after >= file.last {
                 disk.remove(&found.name())?;
-                has_changed = true;
             } else if file.series < state.series {
                 leftovers.push(found);
             } else {
                 if file != found {
                     disk.rename(&found.name(), &file.name())?;
-                    has_changed = true;
                 }
                 leftovers.extend(state.files.insert(file));
             }
         }
-        if has_changed {
-            disk.sync_dir(DIRECTORY)?;
+        // An earlier start may have made these changes and been killed before its sync.
+        match disk.sync_dir(DIRECTORY) {
+            Err(error) if error.cause.kind() == ErrorKind::NotFound => {}
+            synced => synced?,
         }
         state.written = state.files.newest().map_or(Revision(0), |file| file.last);
         state.usage.bytes = state.files.bytes();

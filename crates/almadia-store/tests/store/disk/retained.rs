@@ -363,3 +363,18 @@ fn changes_beyond_the_recovered_log_are_dropped() {
     survivor.round(2);
     Replica::on(survivor.disk.copy(), &survivor.log).check();
 }
+
+#[test]
+fn changes_dropped_by_an_interrupted_start_stay_dropped() {
+    let mut replica = Replica::new();
+    replica.apply(put("/registry/pods/1", b"lost"));
+    while replica.files.retain_history(&replica.view()) {}
+    assert_eq!(replica.names().len(), 1);
+    let disk = replica.disk.copy();
+    let (mut files, mut store) = DiskStore::open(Arc::new(disk.clone()), small()).unwrap();
+    disk.inject(Fault::once(Operation::SyncDir, 0, Failure::Io));
+    files.open_retained_history(&mut store).unwrap_err();
+    let survivor = Replica::on(disk.copy(), &[]);
+    survivor.disk.power_loss(PowerLossMode::DropUnsynced);
+    assert_eq!(survivor.names(), [""; 0]);
+}
