@@ -224,6 +224,8 @@ fn print_shrunk(plan: &Plan, report: &Report, budget_ms: u64) {
     let shown = small_report.as_ref().unwrap_or(report);
     let all = plan.faults.len();
     print!("{}", account(&smallest, all, &shown.timeline, &shown.failures));
+    // Repeated, because the end of a log may be all that is kept.
+    println!("  reproduce with: {}", command(plan, planted_bug()));
 }
 
 fn headline(plan: &Plan, first: &Failure) -> String {
