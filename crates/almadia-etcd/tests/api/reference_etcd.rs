@@ -49,6 +49,11 @@ impl Drop for Etcd {
 impl Etcd {
     /// Starts etcd with an empty data directory.
     pub async fn start(program: &str) -> Self {
+        Self::start_with(program, &[])
+    }
+
+    /// Like [`Etcd::start`], with additional flags.
+    pub fn start_with(program: &str, flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");
         let (client, peer) = (free_port(), free_port());
         let (url, peer_url) = (
@@ -78,6 +83,7 @@ impl Etcd {
                 "--unsafe-no-fsync",
             ])
             .args(["--log-level", "error"])
+            .args(flags)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
@@ -91,18 +97,23 @@ impl Etcd {
 
     /// Waits until etcd responds, and returns a client.
     pub async fn connect(&self) -> KvClient<Channel> {
+        kv_client(self.channel().await)
+    }
+
+    /// Waits until etcd responds, and returns the connection.
+    pub async fn channel(&self) -> Channel {
         let endpoint = tonic::transport::Endpoint::from_shared(self.url.clone()).expect("it is a URL");
         let mut pause = tokio::time::interval(Duration::from_millis(50));
         for _ in 0..600 {
             pause.tick().await;
             if let Ok(channel) = endpoint.connect().await {
-                let mut client = kv_client(channel);
+                let mut client = kv_client(channel.clone());
                 let probe = pb::RangeRequest {
                     key: "probe".into(),
                     ..Default::default()
                 };
                 if client.range(probe).await.is_ok() {
-                    return client;
+                    return channel;
                 }
             }
         }

@@ -9,10 +9,9 @@
 
 use super::*;
 use crate::random::Request as Ask;
-use crate::reference_etcd::{KnownDifference, does, number_from_environment};
+use crate::reference_etcd::{Etcd, KnownDifference, does, number_from_environment};
 use almadia_test_support::TestRng;
 use std::collections::BTreeMap;
-use std::process::{Child, Command, Stdio};
 
 const STEPS: u64 = 1500;
 
@@ -27,75 +26,6 @@ const RANGES: [(&str, &str); 6] = [
     ("\0", "a"),
     ("d", "a"),
 ];
-
-struct Etcd {
-    process: Child,
-    url: String,
-    _directory: tempfile::TempDir,
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-impl Etcd {
-    fn start(program: &str) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let (one, other) = (free(), free());
-        let [url, peer] = [one, other].map(|socket| format!("http://{}", socket.local_addr().unwrap()));
-        let process = Command::new(program)
-            .arg("--data-dir")
-            .arg(directory.path().join("data"))
-            .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
-            .args([
-                "--listen-peer-urls",
-                &peer,
-                "--initial-advertise-peer-urls",
-                &peer,
-            ])
-            .args([
-                "--initial-cluster",
-                &format!("default={peer}"),
-                "--unsafe-no-fsync",
-            ])
-            .args([
-                "--bcrypt-cost",
-                "4",
-                "--backend-batch-limit",
-                "1",
-                "--log-level",
-                "error",
-            ])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("the program named by ALMADIA_ETCD_BIN starts");
-        Self {
-            process,
-            url,
-            _directory: directory,
-        }
-    }
-
-    async fn connect(&self) -> Client {
-        let endpoint = tonic::transport::Endpoint::from_shared(self.url.clone()).unwrap();
-        let mut pause = tokio::time::interval(Duration::from_millis(50));
-        for _ in 0..600 {
-            pause.tick().await;
-            if let Ok(channel) = endpoint.connect().await {
-                let client = Client { channel, token: None };
-                if client.get("probe").await.is_ok() {
-                    return client;
-                }
-            }
-        }
-        panic!("etcd did not answer within 30 s");
-    }
-}
 
 /// A server under test and its users' tokens.
 struct AuthServerUnderTest {
@@ -306,10 +236,13 @@ async fn random_auth_requests_match_etcd() {
         return;
     };
     let seed = number_from_environment("ALMADIA_ETCD_SEED", 1);
-    let etcd = Etcd::start(&program);
+    let etcd = Etcd::start_with(&program, &["--bcrypt-cost=4", "--backend-batch-limit=1"]);
     let server = TestServer::with(config()).await;
     let (mut theirs, mut ours) = (
-        AuthServerUnderTest::new(etcd.connect().await),
+        AuthServerUnderTest::new(Client {
+            channel: etcd.channel().await,
+            token: None,
+        }),
         AuthServerUnderTest::new(Client::of(&server).await),
     );
     let first = pb::CompactionRequest::default();
