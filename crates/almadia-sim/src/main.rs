@@ -29,7 +29,7 @@ const USAGE: &str = "usage: cargo sim [options]
   --at-least-demanded N
                     fail unless writes were demanded for N percent of the simulated time
   --every-fault     fail when a kind of fault has not happened in any seed
-  --jobs N          use N processes (also with mutants)
+  --jobs N          use N processes (also with mutants and regressions)
   --bug NAME        with a planted bug (also with --script)
   mutants [--all]   catch every planted bug with its recorded seed, or search for one (--from N --tries N --bug NAME);
                     --recorded fails on a bug without a recorded seed instead of searching for one
@@ -78,7 +78,7 @@ fn main() -> ExitCode {
     } else if arguments.has("bugs") {
         bugs()
     } else if arguments.has("regressions") {
-        Ok(regressions())
+        regressions(&arguments)
     } else if arguments.has("scenarios") {
         scenarios()
     } else if let Some(name) = arguments.value("--story") {
@@ -288,9 +288,16 @@ fn tell(scenario: &Scenario) -> Result<bool, String> {
 }
 
 /// Runs each regression seed twice.
-fn regressions() -> bool {
+fn regressions(arguments: &Arguments) -> Result<bool, String> {
+    let (share, jobs) = share_and_jobs(arguments)?;
+    if jobs > 1 {
+        return Ok(in_jobs(arguments, jobs)?.1);
+    }
     let mut is_good = true;
-    for (seed, seconds, what) in almadia_sim::report::regressions() {
+    for (position, (seed, seconds, what)) in (0..).zip(almadia_sim::report::regressions()) {
+        if share.is_some_and(|share| !share.has(position)) {
+            continue;
+        }
         let plan = Plan::draw(seed, seconds * 1000);
         let report = run(&plan);
         let same = is_same_again(&plan, &report);
@@ -303,7 +310,10 @@ fn regressions() -> bool {
         }
         is_good &= same.is_ok() && report.failures.is_empty();
     }
-    is_good
+    if share.is_some() {
+        almadia_sim::jobs::tell(&RunTotals::default());
+    }
+    Ok(is_good)
 }
 
 #[cfg(feature = "planted")]
