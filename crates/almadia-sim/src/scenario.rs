@@ -115,6 +115,7 @@ pub const ALL: &[(&str, &str)] = &[
         "slow-disks-far-apart",
         include_str!("../scenarios/slow-disks-far-apart.txt"),
     ),
+    ("a-split-vote", include_str!("../scenarios/a-split-vote.txt")),
     (
         "the-leaders-disk-hangs",
         include_str!("../scenarios/the-leaders-disk-hangs.txt"),

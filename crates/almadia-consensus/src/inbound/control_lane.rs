@@ -129,9 +129,11 @@ impl ControlService {
         }
         self.liveness.rollbacks.check_candidate(wire.last.into())?;
         let request = VoteRequest::new(wire.vote.into(), wire.last.into());
-        Ok(vote_response(
-            &self.raft.pre_vote(request).await.map_err(to_text)?,
-        ))
+        let response = self.raft.pre_vote(request).await.map_err(to_text)?;
+        if response.vote_granted {
+            self.liveness.pacing.granted_pre_vote(MemberId(wire.vote.member));
+        }
+        Ok(vote_response(&response))
     }
 
     async fn heartbeat(&self, heartbeat: WireHeartbeat) -> Result<ResponseKind, String> {

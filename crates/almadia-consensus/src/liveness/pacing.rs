@@ -3,9 +3,15 @@
 //! openraft starts a pre-vote round after a fixed, randomized timeout. On slow disks an election takes longer than
 //! that, so each new term would cancel the previous one. A member therefore delays its pre-votes based on the measured
 //! sync and round-trip times, backs off after each failed election, and rejects pre-votes just after it has voted.
-//! Withholding a pre-vote is always safe.
+//!
+//! With slow disks or links, the randomized timeouts also differ too little to prevent split votes. After a failed
+//! election, a member that grants a pre-vote therefore waits for that candidate. If their pre-votes cross, the lower
+//! member ID continues.
+//!
+//! Withholding or ignoring a pre-vote is always safe.
 
 use crate::settings::Settings;
+use almadia_command::MemberId;
 use almadia_command::planted::Mutant;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -29,8 +35,12 @@ pub(crate) struct CampaignPacing {
 struct PacingState {
     /// Number of terms in which this member has voted since it last had a leader.
     elections: u32,
+    /// The time that another member needs to sync a vote and be heard, estimated at this member's last vote.
+    vote_time: Duration,
     campaign_at: Option<Instant>,
     grant_at: Option<Instant>,
+    /// The lowest member that was granted a pre-vote since this member voted in an election that has no winner.
+    rival: Option<MemberId>,
 }
 
 impl CampaignPacing {
@@ -47,8 +57,10 @@ impl CampaignPacing {
         let (mut state, now) = (self.state(), Instant::now());
         let backoff = self.backoff_step * state.elections.min(BACKOFF_STEPS_MAX);
         state.elections = state.elections.saturating_add(1);
+        state.rival = None;
         // The other voters need about as long for their syncs.
-        state.campaign_at = Some(now + sync_time.min(SYNC_TIME_MAX) + 2 * round_trip + backoff);
+        state.vote_time = sync_time.min(SYNC_TIME_MAX) + 2 * round_trip;
+        state.campaign_at = Some(now + state.vote_time + backoff);
         // By then the candidate has this vote, and its first heartbeat is here if it won.
         state.grant_at = Some(now + round_trip + self.heartbeat_interval);
     }
@@ -60,6 +72,28 @@ impl CampaignPacing {
             campaign_at: Some(Instant::now() + 2 * self.heartbeat_interval),
             ..PacingState::default()
         };
+    }
+
+    /// Gives `candidate` time to request votes. Its further pre-votes add no delay, because it may be unable to win.
+    pub(crate) fn granted_pre_vote(&self, candidate: MemberId) {
+        let mut state = self.state();
+        if state.elections > 0 && state.rival.is_none_or(|rival| candidate < rival) {
+            state.rival = Some(candidate);
+            state.campaign_at = state.campaign_at.max(Some(Instant::now() + state.vote_time));
+        }
+    }
+
+    /// Waits for the response to a pre-vote request of `own`. Returns `None` if a lower member was granted a pre-vote
+    /// meanwhile. Only the first such grant after a vote counts, so a rival that cannot win costs one round.
+    pub(crate) async fn unless_crossed<T>(
+        &self,
+        own: MemberId,
+        response: impl Future<Output = T>,
+    ) -> Option<T> {
+        let has_yielded = || self.state().rival.is_some_and(|rival| rival < own);
+        let had_yielded = has_yielded();
+        let response = response.await;
+        (had_yielded || !has_yielded()).then_some(response)
     }
 
     pub(crate) fn may_campaign(&self) -> bool {
@@ -103,6 +137,33 @@ mod tests {
         }
         pacing.leader_established();
         assert_eq!(delay_ms(&pacing, 0, 0).await, 0);
+    }
+
+    #[tokio::test]
+    async fn round_yields_to_a_lower_member_once_per_failed_election() {
+        let pacing = CampaignPacing::new(Settings::default());
+        let yields_to = async |rival| {
+            let response = async { pacing.granted_pre_vote(MemberId(rival)) };
+            pacing.unless_crossed(MemberId(5), response).await.is_none()
+        };
+        assert!(!yields_to(4).await, "no election has failed");
+        for _ in 0..2 {
+            pacing.voted(Duration::ZERO, Duration::ZERO);
+            for (rival, expected) in [(6, false), (4, true), (6, false), (4, false), (3, false)] {
+                assert_eq!(yields_to(rival).await, expected, "rival {rival}");
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn candidate_is_awaited_once_per_failed_election() {
+        let pacing = CampaignPacing::new(Settings::default());
+        delay_ms(&pacing, 1000, 0).await;
+        for expected in [false, false, true] {
+            pacing.granted_pre_vote(MemberId(4));
+            assert_eq!(pacing.may_campaign(), expected);
+            tokio::time::advance(Duration::from_millis(500)).await;
+        }
     }
 
     #[tokio::test(start_paused = true)]

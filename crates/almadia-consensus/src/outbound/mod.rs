@@ -191,8 +191,14 @@ impl NetVote<TypeConfig> for PeerClient {
         }
         // A pre-vote waits for no disk, and an old one would not prove that there still is no leader.
         let limit = 2 * (liveness.lease + liveness.round_trip());
-        let wire = RequestKind::PreVote(to_wire(&request));
-        self.requests.request_vote(wire, limit).await
+        let wire = to_wire(&request);
+        let response = self.requests.request_vote(RequestKind::PreVote(wire), limit);
+        let response = liveness
+            .pacing
+            .unless_crossed(MemberId(wire.vote.member), response);
+        response
+            .await
+            .ok_or_else(|| network_error("another member is campaigning"))?
     }
 }
 
