@@ -406,13 +406,31 @@ impl Consensus {
     /// [`ConsensusStopped`] when consensus has ended.
     pub async fn purge(&self, upto: LogIndex) -> Result<(), ConsensusStopped> {
         let progress = self.progress();
-        self.state
-            .purge_guards
-            .request_purge(upto.min(progress.checkpoint), progress.purged);
+        let (guards, scheduled) = (&self.state.purge_guards, upto.min(progress.checkpoint));
+        guards.request_purge(scheduled, progress.purged);
         let Some(upto) = from_index(upto) else {
             return Ok(());
         };
-        self.handle.raft.trigger().purge_log(upto).await.map_err(ended)
+        self.handle.raft.trigger().purge_log(upto).await.map_err(ended)?;
+        if guards.is_overtaken(progress.purged) && self.replicated().is_empty() {
+            self.finish_postponed_purge(scheduled).await?;
+        }
+        Ok(())
+    }
+
+    /// Finishes a purge that this member postponed as leader. openraft ignores the repeated request, and would wait for
+    /// the next checkpoint. It sends no entry of a scheduled purge, even if this member leads again.
+    async fn finish_postponed_purge(&self, scheduled: LogIndex) -> Result<(), ConsensusStopped> {
+        let wal = self.wal.clone();
+        let request = self.handle.raft.external_request(move |state| {
+            if state.server_state != openraft::ServerState::Leader
+                && let Some(upto) = from_index(scheduled).and_then(|index| state.log_ids.get(index))
+            {
+                let (index, term) = crate::raft::to_position(Some(&upto));
+                wal.purge_to(almadia_wal::LogId { index, term });
+            }
+        });
+        request.await.map_err(ended)
     }
 
     /// Returns the highest index that outgoing snapshot transfers allow to be purged, or `None` without a transfer.

@@ -127,7 +127,9 @@ impl ObservedUsage {
             written_bytes: vitals.wal.bytes,
             store_bytes: vitals.files.bytes,
         });
-        self.check_log(world.now_ms(), vitals.progress.purged.0)
+        // openraft's own index omits the purges that bypass it.
+        let purged = host.wal().and_then(|wal| wal.purged());
+        self.check_log(world.now_ms(), purged.map_or(0, |id| id.index.0))
     }
 
     /// Checks that entries are purged within [`PURGE_MS`] once they are outside the longest retention (for snapshot
