@@ -445,6 +445,12 @@ impl SimulationRun {
         }
         // A member that learns of the leader late may get requests that it cannot serve yet.
         self.until_holds(LEADER_MS, Self::has_leader);
+        // A member that still lags from the faults may need a snapshot, like a new one.
+        let committed = self.observer.committed_len();
+        let has_caught_up = |member: almadia_member::Member| member.view().applied().0.0 >= committed;
+        if !self.until_holds(WELL_MS, |run| run.members().all(has_caught_up)) {
+            return self.fail("liveness", format!("a member lags: {}", self.standings()));
+        }
         let (since_ms, before) = (
             self.world.now_ms(),
             self.world.set.as_ref().map(|set| set.api.size()),
