@@ -18,6 +18,7 @@ use almadia_command::LogIndex;
 use almadia_command::planted::{Bug, planted};
 use almadia_store::View;
 use almadia_store::disk::{SnapshotSink, StorageError};
+use almadia_wal::LogId;
 use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
@@ -54,7 +55,12 @@ pub struct NewestCheckpoint(Arc<Mutex<Option<RaftSnapshotMeta>>>);
 impl NewestCheckpoint {
     /// The last entry that the checkpoint contains; 0 without a checkpoint.
     pub fn index(&self) -> LogIndex {
-        to_position(self.lock().as_ref().and_then(|meta| meta.last_log_id.as_ref())).0
+        self.last_entry().index
+    }
+
+    fn last_entry(&self) -> LogId {
+        let (index, term) = to_position(self.lock().as_ref().and_then(|meta| meta.last_log_id.as_ref()));
+        LogId { index, term }
     }
 
     fn get(&self) -> Option<RaftSnapshotMeta> {
@@ -311,6 +317,11 @@ pub struct CheckpointWriter {
 }
 
 impl CheckpointWriter {
+    /// Returns the last entry of the newest checkpoint.
+    pub(crate) fn newest(&self) -> LogId {
+        self.checkpoint.last_entry()
+    }
+
     /// Writes an incremental checkpoint.
     ///
     /// # Errors

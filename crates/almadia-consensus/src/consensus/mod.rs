@@ -6,6 +6,7 @@ mod backlog;
 mod leadership;
 mod members;
 mod pair;
+mod purge;
 mod status;
 
 use crate::applier::{Applier, ApplyPace, ApplySink};
@@ -28,7 +29,7 @@ use crate::log_storage::LogStorage;
 use crate::metrics::RaftMetrics;
 use crate::network::{Lane, PeerAddress, PeerNetwork, Pipe};
 use crate::outbound::{self, OutboundSnapshotSource, PeerClientFactory};
-use crate::raft::{RaftNode, RejectionSink, from_index};
+use crate::raft::{RaftNode, RejectionSink};
 use crate::raft_handle::RaftHandle;
 use crate::read_index::ReadIndexService;
 use crate::replay;
@@ -397,50 +398,6 @@ impl Consensus {
             return Ok(());
         }
         self.handle.raft.trigger().snapshot().await.map_err(ended)
-    }
-
-    /// Purges the log up to and including `upto`, but not beyond the newest checkpoint. A follower that still needs
-    /// those entries gets a snapshot.
-    ///
-    /// # Errors
-    /// [`ConsensusStopped`] when consensus has ended.
-    pub async fn purge(&self, upto: LogIndex) -> Result<(), ConsensusStopped> {
-        let progress = self.progress();
-        let (guards, scheduled) = (&self.state.purge_guards, upto.min(progress.checkpoint));
-        guards.request_purge(scheduled, progress.purged);
-        let Some(upto) = from_index(upto) else {
-            return Ok(());
-        };
-        self.handle.raft.trigger().purge_log(upto).await.map_err(ended)?;
-        if guards.is_overtaken(progress.purged) && self.replicated().is_empty() {
-            self.finish_postponed_purge(scheduled).await?;
-        }
-        Ok(())
-    }
-
-    /// Finishes a purge that this member postponed as leader. openraft ignores the repeated request, and would wait for
-    /// the next checkpoint. It sends no entry of a scheduled purge, even if this member leads again.
-    async fn finish_postponed_purge(&self, scheduled: LogIndex) -> Result<(), ConsensusStopped> {
-        let wal = self.wal.clone();
-        let request = self.handle.raft.external_request(move |state| {
-            if state.server_state != openraft::ServerState::Leader
-                && let Some(upto) = from_index(scheduled).and_then(|index| state.log_ids.get(index))
-            {
-                let (index, term) = crate::raft::to_position(Some(&upto));
-                wal.purge_to(almadia_wal::LogId { index, term });
-            }
-        });
-        request.await.map_err(ended)
-    }
-
-    /// Returns the highest index that outgoing snapshot transfers allow to be purged, or `None` without a transfer.
-    pub fn purgeable(&self) -> Option<LogIndex> {
-        self.state.purge_guards.purgeable()
-    }
-
-    /// Returns the expected duration of a snapshot transfer that repeats one whose log was purged too early.
-    pub fn repeated_transfer(&self) -> Option<Duration> {
-        self.state.purge_guards.repeated_transfer()
     }
 
     /// Returns the space available for a snapshot on a follower that recently rejected one for lack of disk space.

@@ -62,20 +62,9 @@ impl Maintenance {
             "only entries that are applied and in both kept checkpoints are purged"
         );
         if upto > progress.purged {
-            self.unblock_wal(upto);
             self.consensus.purge(upto).await?;
         }
         Ok(())
-    }
-
-    /// Purges a full WAL directly, because Raft handles no purge while it waits for that WAL to save a vote.
-    fn unblock_wal(&self, upto: LogIndex) {
-        if self.wal.waits_for_room()
-            && self.consensus.replicated().is_empty()
-            && let Some(upto) = self.wal.log_id_at(upto)
-        {
-            self.wal.purge_to(upto);
-        }
     }
 
     fn log_usage(&self, applied: LogIndex) -> LogUsage {
