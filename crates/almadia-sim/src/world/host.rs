@@ -311,6 +311,11 @@ impl Host {
         self.life.as_ref().is_some_and(|life| *life.stop.borrow())
     }
 
+    /// Returns whether the member is beyond the target size that it knows.
+    pub(crate) fn is_surplus(&self) -> bool {
+        self.member().is_some_and(|member| member.is_surplus())
+    }
+
     /// Returns whether the clock has jumped recently.
     pub(crate) fn has_leapt(&self, now_ms: u64) -> bool {
         now_ms < self.leapt_until_ms

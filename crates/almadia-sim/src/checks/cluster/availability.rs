@@ -119,11 +119,7 @@ impl AvailabilityChecker {
     }
 
     fn note_leaving(&mut self, world: &World, waivers: &mut WaiverTimes) {
-        let is_surplus = |machine: &&usize| {
-            world.hosts[**machine]
-                .member()
-                .is_some_and(|member| member.is_surplus())
-        };
+        let is_surplus = |machine: &&usize| world.hosts[**machine].is_surplus();
         let mut leaving = self.serving.keys().filter(is_surplus).peekable();
         if leaving.peek().is_some() {
             waivers.waive(Waiver::LeavingMember, LOOK_MS);

@@ -4,7 +4,7 @@
 //!
 //! - While a majority of voters has working disks and links, a write commits within a deadline derived from their
 //!   latencies, and from the snapshot size if the majority depends on a member that is receiving one.
-//! - A leader with a hung disk or apply thread is replaced within the same deadline.
+//! - A leader with a hung disk or apply thread is replaced within the same deadline, unless all successors are leaving.
 //! - While all voters are equally slow and nothing changes, leadership is stable and every member stays ready.
 
 use super::availability::{Voter, Voters, connected_majority, is_majority};
@@ -134,7 +134,7 @@ impl ProgressChecker {
         } else {
             self.steady = None;
         }
-        self.check_hung_leader(world, &majority, delays)?;
+        self.check_hung_leader(world, &majority, delays, waivers)?;
         if world
             .hosts
             .iter()
@@ -155,6 +155,7 @@ impl ProgressChecker {
         world: &World,
         majority: &[Voter],
         delays: MaxLatencies,
+        waivers: &mut WaiverTimes,
     ) -> Result<(), String> {
         let (now_ms, before) = (world.now_ms(), self.hung_leader.take());
         let leads_majority = |host: &&Host| {
@@ -173,6 +174,13 @@ impl ProgressChecker {
         let Some(leader) = hung.find(leads_majority) else {
             return Ok(());
         };
+        if majority
+            .iter()
+            .all(|voter| world.hosts[voter.machine].is_surplus())
+        {
+            waivers.waive(Waiver::NoSuccessor, LOOK_MS);
+            return Ok(());
+        }
         let unchanged = before.filter(|(_, voters, earlier)| voters == majority && *earlier == delays);
         let since_ms = unchanged.map_or(now_ms, |(since_ms, ..)| since_ms);
         self.hung_leader = Some((since_ms, majority.to_vec(), delays));
