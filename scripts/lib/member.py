@@ -1,9 +1,7 @@
-"""Runs one member of Almadia or etcd on free ports, and calls its JSON gateway. cluster.py combines several."""
+"""Runs one member of Almadia or etcd on free ports. cluster.py combines several."""
 
 import contextlib
 import functools
-import http.client
-import json
 import os
 import random
 import signal
@@ -12,23 +10,28 @@ import ssl
 import subprocess
 import tempfile
 import time
-import urllib.request
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Self
 
 from .binary import require_binary, selected_binary
+from .client import REQUEST_ERRORS, Client
 from .outcome import fail, retryable
 
 ALMADIA = selected_binary()
 LOOPBACK = "127.0.0.1"
 # Below the range that outgoing connections take theirs from.
-PORTS = iter(random.SystemRandom().sample(range(12000, 32000), 2000))
+PORTS = range(12000, 32000)
+TRIED_PORTS: set[int] = set()
 START_TIMEOUT_SECONDS = 300
 
 
 def free_port() -> int:
-    for port in PORTS:
+    # Drawn at each call, because tests that run in parallel are forks of one process.
+    while len(TRIED_PORTS) < len(PORTS):
+        if (port := random.SystemRandom().choice(PORTS)) in TRIED_PORTS:
+            continue
+        TRIED_PORTS.add(port)
         with socket.socket() as listener, contextlib.suppress(OSError):
             listener.bind((LOOPBACK, port))
             return port
@@ -63,7 +66,7 @@ def process_tree(pid: int) -> list[int]:
     return tree
 
 
-class Member:
+class Member(Client):
     """A member process with a temporary directory. Its attributes may be changed before any start."""
 
     def __init__(
@@ -87,15 +90,12 @@ class Member:
         self.paused = False
         self.env, self.wrapper = dict(env or {}), list(wrapper)
         client_port, peer_port = ports or (free_port(), free_port())
-        self.url = f"{'https' if certificate else 'http'}://{host}:{client_port}"
+        tls = ssl.create_default_context(cafile=certificate) if certificate else None
+        super().__init__(f"{'https' if tls else 'http'}://{host}:{client_port}", tls)
         self.peer = f"{peer_scheme}://{host}:{peer_port}"
         # With `proxied`, nothing listens here until the caller starts a proxy to `peer`.
         self.advertised_peer = free_url(peer_scheme, host) if proxied else self.peer
         self.name, self.cluster = name, f"{name}={self.advertised_peer}"
-        self.token: dict[str, str] = {}
-        self.tls = ssl.create_default_context(cafile=certificate)
-        handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls)
-        self.http = urllib.request.build_opener(*handlers)
         self.command = [
             *command,
             f"--listen-client-urls={self.url}",
@@ -144,7 +144,7 @@ class Member:
         """Waits for a linearizable read, as root if there is a password, and returns the revision."""
         deadline = time.monotonic() + timeout
         while self.pid:
-            with contextlib.suppress(OSError, http.client.HTTPException):
+            with contextlib.suppress(*REQUEST_ERRORS):
                 if password:
                     self.log_in("root", password)
                 return self.revision(timeout=min(timeout, 10))
@@ -202,23 +202,6 @@ class Member:
     def resume(self) -> None:
         self.signal(signal.SIGCONT)
         self.paused = False
-
-    def log_in(self, name: str, password: str) -> None:
-        self.token = {}
-        self.token = {"Authorization": self.call("auth/authenticate", name=name, password=password)["token"]}
-
-    def open(self, path: str, timeout: float = 120, **request: Any) -> http.client.HTTPResponse:
-        message = urllib.request.Request(f"{self.url}/v3/{path}", json.dumps(request).encode(), self.token)
-        response: http.client.HTTPResponse = self.http.open(message, timeout=timeout)
-        return response
-
-    def call(self, path: str, timeout: float = 120, **request: Any) -> Any:
-        """Calls the JSON gateway, for example `call("kv/put", key=BASE64, value=BASE64)`. Raises OSError."""
-        with self.open(path, timeout, **request) as response:
-            return json.load(response)
-
-    def revision(self, timeout: float = 120) -> int:
-        return int(self.call("kv/range", timeout, key="AA==")["header"]["revision"])
 
 
 def start_cluster(stack: contextlib.ExitStack, size: int, *command: str, **settings: Any) -> list[Member]:

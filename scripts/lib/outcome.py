@@ -23,7 +23,8 @@ class Outcome(SystemExit):
         self.message = message
 
 
-def _end(code: int, label: str, message: str) -> NoReturn:
+def end(code: int, label: str, message: str) -> NoReturn:
+    """Under pytest, tests/fixtures/exit_codes.py replaces this function with one that ends only the test."""
     line = f"{Path(sys.argv[0]).name}: {label}: {message}"
     print(line, file=sys.stderr, flush=True)
     raise Outcome(code, line)
@@ -31,17 +32,17 @@ def _end(code: int, label: str, message: str) -> NoReturn:
 
 def fail(message: str) -> NoReturn:
     """Reports a wrong result. It is never retried."""
-    _end(FAILED, "FAILED", message)
+    end(FAILED, "FAILED", message)
 
 
 def skip(message: str) -> NoReturn:
     """Reports that a required program is unavailable on this machine."""
-    _end(SKIPPED, "SKIPPED", message)
+    end(SKIPPED, "SKIPPED", message)
 
 
 def retryable(message: str) -> NoReturn:
     """Reports a missed deadline or a failed set-up. Never use it where a wrong result could be the cause."""
-    _end(RETRYABLE, "RETRYABLE", message)
+    end(RETRYABLE, "RETRYABLE", message)
 
 
 def is_timeout(error: object) -> bool:
@@ -64,8 +65,10 @@ def make_timeouts_retryable() -> None:
     sys.excepthook = hook
 
 
-def wait_for(what: str, probe: Callable[[], T | None], timeout: float = 60) -> T:
-    """Returns the first true result of `probe`, ignoring its OSErrors. A timeout is retryable.
+def wait_for(
+    what: str, probe: Callable[[], T | None], timeout: float = 60, on_timeout: Callable[[str], NoReturn] = retryable
+) -> T:
+    """Returns the first true result of `probe`, ignoring its OSErrors. By default, a timeout is retryable.
 
     Wait for availability only, and check data afterwards: waiting for a lost write would turn the loss into a timeout.
     """
@@ -75,5 +78,5 @@ def wait_for(what: str, probe: Callable[[], T | None], timeout: float = 60) -> T
             if result := probe():
                 return result
         if time.monotonic() >= deadline:
-            retryable(f"timed out after {timeout:g} s waiting for {what}")
+            on_timeout(f"timed out after {timeout:g} s waiting for {what}")
         time.sleep(0.05)
