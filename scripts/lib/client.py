@@ -4,6 +4,7 @@ import base64
 import http.client
 import json
 import ssl
+import urllib.error
 import urllib.request
 from typing import Any
 
@@ -84,3 +85,22 @@ class Client:
     def delete(self, key: str | bytes, **request: Any) -> int:
         """Returns the revision."""
         return int(self.call("kv/deleterange", key=encode(key), **request)["header"]["revision"])
+
+
+class LoggedIn(Client):
+    """A user's client of the same member. It logs in when it has no token, or the last one was rejected."""
+
+    def __init__(self, member: Client, user: tuple[str, str]) -> None:
+        super().__init__(member.url, member.tls)
+        self._user = user
+
+    def open(self, path: str, timeout: float = 120, **request: Any) -> http.client.HTTPResponse:
+        if not self.token and path != "auth/authenticate":
+            response = self.call("auth/authenticate", timeout, name=self._user[0], password=self._user[1])
+            self.token = {"Authorization": response["token"]}
+        try:
+            return super().open(path, timeout, **request)
+        except urllib.error.HTTPError as error:
+            if error.code == 401:
+                self.token = {}
+            raise
