@@ -1,4 +1,1 @@
-#!/usr/bin/env python3
-from bench import main
-
-main("small-device")
+bench.py

@@ -1,2 +1,1 @@
-#!/bin/sh
-exec "$(dirname "$0")/bench.py" versus-etcd "$@"
+bench.py

@@ -96,4 +96,5 @@ def main(suite: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv.pop(1) if sys.argv[1:] else "")
+    # A link such as bench-undo.py selects the suite by its name.
+    main(Path(sys.argv[0]).stem.partition("-")[2] or (sys.argv.pop(1) if sys.argv[1:] else ""))
