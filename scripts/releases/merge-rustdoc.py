@@ -3,6 +3,7 @@
 
 cargo-semver-checks reads one crate at a time and ignores #[doc(hidden)] items. Released names are often hidden
 re-exports from another crate, so it would miss their removal, and would report a moved item as removed.
+A crate's module `internal` promises nothing, and is made private.
 """
 
 import argparse
@@ -85,6 +86,9 @@ def merge(crates: dict[str, Json]) -> Json:
     modules = [numbering.item_id(name, crate["root"]) for name, crate in crates.items()]
     for module in modules:
         index[module]["inner"]["module"]["is_crate"] = False
+        for item in map(index.get, index[module]["inner"]["module"]["items"]):
+            if item and item["name"] == "internal" and "module" in item["inner"]:
+                item["visibility"] = "crate"
     inner = {"module": {"is_crate": True, "is_stripped": False, "items": modules}}
     index[ROOT_ID] = index[modules[0]] | {"id": ROOT_ID, "name": ROOT_NAME, "attrs": [], "inner": inner}
     first = next(iter(crates.values()))

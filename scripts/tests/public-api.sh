@@ -42,6 +42,8 @@ pub fn plain() {}
 pub use almadia_low::shared;
 #[derive(Clone)] pub struct Moved { pub first: u8 }
 pub enum Kind { First }
+#[doc(hidden)] pub mod internal { pub fn unpromised() {} pub fn exported() {} }
+pub use internal::exported;
 RUST
 cargo generate-lockfile --quiet --offline
 git init --quiet
@@ -53,6 +55,7 @@ library low <<<'pub fn shared() {} #[derive(Clone)] pub struct Renamed { pub fir
 library high low <<'RUST'
 pub fn plain() {}
 pub fn added() {}
+pub fn exported() {}
 #[doc(hidden)] pub fn hidden() {}
 #[doc(hidden)] pub use almadia_low::{Renamed as Moved, shared};
 pub enum Kind { First }
@@ -63,5 +66,5 @@ version=0.3.0
 rm -r crates/spare
 library low <<<'pub fn shared() {} pub struct Moved { pub first: u8, pub second: u8 }'
 library high low <<<'pub use almadia_low::Moved; pub enum Kind { First, Second }'
-expect 1 HEAD almadia_high::{plain,hidden,shared} almadia_spare::only Moved.second Kind:Second 'no longer derives Clone'
-echo "public-api.sh: ok: each planted break fails the check, and a moved item passes"
+expect 1 HEAD almadia_high::{plain,hidden,shared,exported} almadia_spare::only Moved.second Kind:Second 'no longer derives Clone'
+echo "public-api.sh: ok: each planted break fails the check, and a moved or internal item passes"
