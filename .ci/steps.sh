@@ -10,12 +10,14 @@ release_binary=${ALMADIA:-$PWD/target/release/almadia}
 export ALMADIA=${ALMADIA:-$PWD/target/debug/almadia}
 # The start of a round of 20 seeds, beyond the 10,000 that FULL=1 runs.
 export FRESH_SEED=$((10001 + CI_SEED * 20))
+export LAST_RELEASE=a597d03
 export TEST_FILTER=""
-if [ "${FULL:-0}" = 1 ]; then
-    export ALMADIA_TEST_FULL=1 PROPTEST_CASES=4096 PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$CI_SEED}
+long_forms() {
+    export FULL=1 ALMADIA_TEST_FULL=1 PROPTEST_CASES=4096 PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$CI_SEED}
     # Their long forms fill a machine, so they have a stage of their own.
     TEST_FILTER="-- --skip hostile::"
-fi
+}
+if [ "${FULL:-0}" = 1 ]; then long_forms; fi
 tools=$PWD/target/ci
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/almadia-tools/target
 
@@ -59,6 +61,9 @@ deny() {
     fi
 }
 
+# In the environment with the pinned packages.
+pytest() { scripts/test.sh "$@"; }
+
 use_release() { ALMADIA=$release_binary; }
 
 prints_commit() {
@@ -87,6 +92,13 @@ with_etcd37() {
 
 # The two suites with Rust clients share a target directory. It has no crate of this workspace, so clones share it too.
 suite() { CARGO_TARGET_DIR=$cache-interop with_etcd "scripts/interop/$1.sh"; }
+
+# scaled NUMBER: the length of a long search. A shortened search is recorded as a partial pass.
+scaled() {
+    local percent=${SEARCH_PERCENT:-100}
+    [ "$percent" = 100 ] || echo "SKIPPED: $((100 - percent)) % of the search" >&2
+    echo $(($1 * percent / 100))
+}
 
 # simulate COUNT OPTION...: seeds come in rounds of 20, so repeating every nineteenth covers all kinds.
 simulate() { cargo sim --seconds 320 --jobs 2 --twice-every 19 --seeds "$@"; }
@@ -135,4 +147,8 @@ static_containers() {
 }
 
 # mixed_cluster RELEASE: members of that release together with this one's.
-mixed_cluster() { scripts/releases/upgrade.sh "$1" "$ALMADIA"; }
+mixed_cluster() {
+    local old
+    old=$(scripts/releases/build.sh "$1") || return
+    pytest --suite tests/releases/test_upgrade.py "$1" --old="$old"
+}

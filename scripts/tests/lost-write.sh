@@ -113,7 +113,7 @@ check() (
     mkdir -p "$dir/bin"
     plant "$1"
     # Each attempt that ends after the loss leaves a line. One that times out before the loss may be retried.
-    echo "$1 | always | 300 | | trap '[ ! -e $dir/lost ] || echo >>$dir/attempts' EXIT; $command" >"$dir/table"
+    echo "$1 | always | 300 | trap '[ ! -e $dir/lost ] || echo >>$dir/attempts' EXIT; $command" >"$dir/table"
     code=0
     FULL=0 ALMADIA_ARTEFACTS=$dir/artefacts python3 -B .ci/runner.py --table "$dir/table" >"$dir/output" 2>&1 || code=$?
     verdict=$(tail -n 1 "$dir/output")
