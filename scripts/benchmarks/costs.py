@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from follower import Follower
 from harness import Options, Row, note, running
 from load import compare
-from object_store import ObjectStore
 from processes import almadia, cpu_seconds, peak_memory_mib
 
+from lib.bucket import Bucket
 from lib.member import ALMADIA
 from lib.outcome import fail
 
@@ -37,7 +37,7 @@ def follower_cost(options: Options) -> Iterator[Row]:
     with (
         running() as subject,
         running() as reference,
-        ObjectStore(subject[0].root) as store,
+        Bucket(subject[0].root) as store,
         Follower(subject, store) as follower,
     ):
         follower.wait_until_archived(subject[0].revision())

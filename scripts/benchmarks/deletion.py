@@ -6,16 +6,16 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from gateway import encode
 from harness import Options, Row, TableRow, running
 from latency import OURS, measure, systems, timed
 from processes import MemberUsage
 
+from lib.client import encode, prefix_range
 from lib.cluster import Cluster
 from lib.outcome import fail
 
 LEASE, BATCH_KEYS, VALUE_BYTES = 7, 4000, 100
-RANGE = {"key": encode("deleted/"), "range_end": encode("deleted0")}
+RANGE = prefix_range("deleted/")
 P99_RATIO_MAX = 10
 
 
@@ -49,7 +49,7 @@ def compare(name: str, cluster: Cluster, keys: int, lease: int, options: Options
     with ThreadPoolExecutor() as pool:
         took = pool.submit(timed, lambda: delete(cluster, keys, lease))
         samples = [period()]
-        while not took.done() or is_pending(cluster):
+        while not took.done() or any(member.metric("almadia_deletion_pending") for member in cluster):
             samples.append(period())
     p99_ms, max_ms = max(sample.p99_ms for sample in samples), max(sample.max_ms for sample in samples)
     cells = {
@@ -78,11 +78,3 @@ def delete(cluster: Cluster, keys: int, lease: int) -> None:
         fail(f"{deleted} of {keys} keys were deleted")
     if remaining := member.call("kv/range", 120, count_only=True, **RANGE).get("count"):
         fail(f"{remaining} deleted keys are still visible")
-
-
-def is_pending(cluster: Cluster) -> bool:
-    for member in cluster.members:
-        with member.http.open(f"{member.url}/metrics", timeout=30) as response:
-            if b"\nalmadia_deletion_pending 1" in response.read():
-                return True
-    return False

@@ -1,7 +1,6 @@
 """Calls the JSON gateway over persistent connections, fast enough for thousands of requests a second."""
 
 import asyncio
-import base64
 import json
 import math
 import time
@@ -9,23 +8,13 @@ import urllib.parse
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Self
 
+from lib.client import encode
+
 REQUEST_TIMEOUT_SECONDS = 30
 
 
 class Rejected(OSError):
     """The server responded with an error."""
-
-
-def encode(data: str | bytes) -> str:
-    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
-
-
-def decode(text: str) -> str:
-    return base64.b64decode(text).decode()
-
-
-def prefix_range(prefix: str) -> dict[str, Any]:
-    return {"key": encode(prefix), "range_end": encode(prefix[:-1] + chr(ord(prefix[-1]) + 1))}
 
 
 def put_all(pairs: Sequence[tuple[str, str]]) -> bytes:

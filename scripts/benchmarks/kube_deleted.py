@@ -7,11 +7,11 @@ import urllib.parse
 from collections.abc import Iterator
 
 from follower import Follower
-from gateway import encode
 from harness import Options, Row, note, running
-from object_store import ObjectStore
 from processes import almadia
 
+from lib.bucket import Bucket
+from lib.client import encode
 from lib.outcome import fail
 
 GOAL_SECONDS, GOAL_MIB = 10, 256
@@ -27,7 +27,7 @@ def kube_deleted(options: Options) -> Iterator[Row]:
     """`kube deleted --since 1h` with an archive of 5 million revisions."""
     lives = range(options.size(5_000_000, 4000) // LIFE_REVISIONS)
     wave, began = options.size(2000, 40), time.monotonic()
-    with running(1) as cluster, ObjectStore(cluster[0].root) as store:
+    with running(1) as cluster, Bucket(cluster[0].root) as store:
         member = cluster[0]
         with Follower(cluster, store) as follower:
             follower.wait_until_archived(member.revision())
@@ -43,14 +43,8 @@ def kube_deleted(options: Options) -> Iterator[Row]:
     groups = [listed[first : first + PODS + 2] for first in range(0, len(listed), PODS + 2)]
     if sorted(groups) != sorted([f"{kind.lower()}/{name}" for kind, name in family(life)] for life in lives):
         fail(f"the list does not have each Deployment followed by its dependents:\n{cost.output[:2000]}")
-    yield Row(
-        f"Archive of {revision:,} revisions, {stored_mib:,.0f} MiB: kube deleted ({len(listed):,} objects)",
-        f"{GOAL_SECONDS} s, {GOAL_MIB} MiB",
-        f"{cost.seconds:.1f} s",
-        f"{cost.cpu_seconds:.1f} s",
-        f"{cost.memory_mib:.0f} MiB",
-        cost.seconds <= GOAL_SECONDS and cost.memory_mib <= GOAL_MIB,
-    )
+    title = f"Archive of {revision:,} revisions, {stored_mib:,.0f} MiB: kube deleted ({len(listed):,} objects)"
+    yield cost.row(title, GOAL_SECONDS, GOAL_MIB)
 
 
 def family(life: int) -> list[tuple[str, str]]:

@@ -5,12 +5,13 @@ import time
 from collections.abc import Iterator
 
 from follower import Follower, restored
-from gateway import decode, encode, prefix_range, put_all
+from gateway import put_all
 from harness import Options, Row, note, running
 from load import Load
-from object_store import ObjectStore
 from processes import Finished, almadia, cpu_seconds, peak_memory_mib
 
+from lib.bucket import Bucket
+from lib.client import encode, prefix_range
 from lib.member import Member
 from lib.outcome import fail
 
@@ -37,7 +38,7 @@ def large_archive(options: Options) -> Iterator[Row]:
     """History, undo and the memory of all commands with an archive of 5 million revisions."""
     revisions, undone_count = options.size(5_000_000, 5000), options.size(10_000, 300)
     values = {f"{PREFIX}{number:06}": f"{number:0256}" for number in range(undone_count)}
-    with running(1) as cluster, ObjectStore(cluster[0].root) as store, Follower(cluster, store) as follower:
+    with running(1) as cluster, Bucket(cluster[0].root) as store, Follower(cluster, store) as follower:
         member = cluster[0]
         follower.wait_until_archived(member.revision())
         pairs = list(values.items())
@@ -53,8 +54,8 @@ def large_archive(options: Options) -> Iterator[Row]:
     small, large = sizes
     archive = f"Archive of {large.revisions:,} revisions, {stored_mib:,.0f} MiB"
     versions = len(large.history.json_lines())
-    yield timed(f"{archive}: history of one key ({versions} changes)", large.history, HISTORY_GOAL_SECONDS)
-    yield timed(f"The same archive: undo of {undone_count:,} keys", large.undo, UNDO_GOAL_SECONDS)
+    yield large.history.row(f"{archive}: history of one key ({versions} changes)", HISTORY_GOAL_SECONDS)
+    yield large.undo.row(f"The same archive: undo of {undone_count:,} keys", UNDO_GOAL_SECONDS)
     for command in ("follow", "restore", "undo"):
         before, after = getattr(small, command), getattr(large, command)
         is_met = after.memory_mib <= before.memory_mib * GROWTH_FACTOR_MAX + GROWTH_MARGIN_MIB
@@ -68,11 +69,6 @@ def large_archive(options: Options) -> Iterator[Row]:
         )
 
 
-def timed(measurement: str, cost: Finished, goal_seconds: int) -> Row:
-    cpu, memory = f"{cost.cpu_seconds:.1f} s", f"{cost.memory_mib:.0f} MiB"
-    return Row(measurement, f"{goal_seconds} s", f"{cost.seconds:.1f} s", cpu, memory, cost.seconds <= goal_seconds)
-
-
 def fill(member: Member, revision: int, options: Options) -> None:
     """Overwrites a fixed set of keys at full speed, so that the archive grows and the live data does not."""
     began, keys, clients = time.monotonic(), options.size(100_000, 100), options.size(1024, 16)
@@ -84,7 +80,7 @@ def fill(member: Member, revision: int, options: Options) -> None:
     note(f"large-archive: wrote up to revision {revision:,} in {time.monotonic() - began:.0f} s")
 
 
-def measure(member: Member, store: ObjectStore, follower: Follower, intact: int, values: dict[str, str]) -> Costs:
+def measure(member: Member, store: Bucket, follower: Follower, intact: int, values: dict[str, str]) -> Costs:
     revision = member.revision()
     busy = member.call("kv/range", key=encode(BUSY_KEY), revision=revision)["kvs"][0]
     follower.wait_until_archived(revision)
@@ -100,8 +96,7 @@ def measure(member: Member, store: ObjectStore, follower: Follower, intact: int,
         fail(f"{BUSY_KEY} is at version {busy['version']}, but its history has the versions {versions}")
 
     undo = almadia("undo", f"--prefix={PREFIX}", f"--to-revision={intact}", "--yes", *source, env=store.env)
-    stored = member.call("kv/range", **prefix_range(PREFIX)).get("kvs", [])
-    if {decode(kv["key"]): decode(kv["value"]) for kv in stored} != values:
+    if (stored := member.get_prefix(PREFIX)) != values:
         fail(f"after the undo, the {len(stored)} keys under {PREFIX} are not the {len(values)} that were deleted")
 
     with restored(store, f"--to-revision={revision}") as (copy, restore):

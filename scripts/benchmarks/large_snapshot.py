@@ -4,11 +4,11 @@ import os
 import random
 from collections.abc import Iterator
 
-from gateway import encode
 from harness import Options, Row, running
 from kube_deleted import field, key
 from processes import almadia
 
+from lib.client import encode
 from lib.outcome import fail
 
 GOAL_SECONDS, GOAL_MIB = 10, 256
@@ -42,14 +42,8 @@ def large_snapshot(options: Options) -> Iterator[Row]:
                     cost = almadia("kube", "get", f"secret/s{wanted}", "-n", "shop", f"--from={file}", "-o", "json")
                     if encode(content(wanted)) not in cost.output:
                         fail(f"the Secret has other content: {cost.output[:500]}")
-                    yield Row(
-                        f"Snapshot of {system}, format {name}, {file.stat().st_size / 1e6:,.0f} MB, {cache}: kube get",
-                        f"{GOAL_SECONDS} s, {GOAL_MIB} MiB",
-                        f"{cost.seconds:.1f} s",
-                        f"{cost.cpu_seconds:.1f} s",
-                        f"{cost.memory_mib:.0f} MiB",
-                        cost.seconds <= GOAL_SECONDS and cost.memory_mib <= GOAL_MIB,
-                    )
+                    title = f"Snapshot of {system}, format {name}, {file.stat().st_size / 1e6:,.0f} MB, {cache}"
+                    yield cost.row(f"{title}: kube get", GOAL_SECONDS, GOAL_MIB)
 
 
 def content(number: int) -> bytes:

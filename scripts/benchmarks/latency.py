@@ -5,7 +5,6 @@ import dataclasses
 import math
 import os
 import statistics
-import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -16,10 +15,11 @@ from harness import ETCD_FLAGS, Options, Row, TableRow, note, running
 from load import Load, expect_no_failures
 from manual import compared
 from plot import Point, plot_latency
-from processes import MemberUsage, environment
+from processes import MemberUsage
 
 from lib.cluster import Cluster
 from lib.member import ALMADIA
+from lib.process import run
 
 OURS, UNDELAYED, BASELINE = "Almadia", "without the batch delay", "baseline"
 RATES = [100, 1000, 3000, 6000, 10_000]
@@ -132,7 +132,7 @@ def jobs(cluster: Cluster, is_etcd: bool) -> dict[str, Callable[[], object]]:
 
     def save_with(program: str, parent: str | Path) -> None:
         with tempfile.TemporaryDirectory(dir=parent) as directory:
-            subprocess.run([program, *save, f"{directory}/file"], env=environment(), capture_output=True, check=True)
+            run(program, *save, f"{directory}/file")
 
     found: dict[str, Callable[[], object]] = {NO_JOB: lambda: None}
     if etcdctl := os.environ.get("ALMADIA_ETCDCTL_BIN"):

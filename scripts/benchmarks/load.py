@@ -9,11 +9,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Self
 
 from harness import Options, Row
-from processes import environment
 
 from lib.cluster import Cluster
 from lib.member import ALMADIA
 from lib.outcome import fail, retryable
+from lib.process import environment
 
 COST_KEYS = 100_000
 # The reasons that a slow machine alone can cause: a timeout, or a member without a leader.

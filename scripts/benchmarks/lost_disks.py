@@ -10,11 +10,12 @@ import time
 from collections.abc import Callable, Iterator
 
 from follower import Follower, restored
-from gateway import Connection, at_rate, decode, encode, prefix_range
+from gateway import Connection, at_rate
 from harness import Options, Row, running
-from object_store import ObjectStore
 from processes import cpu_seconds, peak_memory_mib
 
+from lib.bucket import Bucket
+from lib.client import decode, encode, prefix_range
 from lib.member import Member
 from lib.outcome import fail, retryable
 
@@ -36,7 +37,7 @@ def lost_disks(options: Options) -> Iterator[Row]:
     rate = options.size(2000, 200)
     # The random part keeps the loss independent of the follower's rhythm.
     seconds = options.size(15, 4) + random.uniform(0, 3)
-    with running() as cluster, ObjectStore(cluster[0].root) as store, Follower(cluster, store) as follower:
+    with running() as cluster, Bucket(cluster[0].root) as store, Follower(cluster, store) as follower:
         follower.wait_until_archived(cluster[0].revision())
         usage: list[float] = []
 

@@ -12,9 +12,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from harness import Row
+
 from lib.cluster import Cluster
 from lib.member import ALMADIA, Member
 from lib.outcome import fail
+from lib.process import environment
 
 
 @dataclasses.dataclass(frozen=True)
@@ -24,16 +27,17 @@ class Finished:
     cpu_seconds: float
     memory_mib: float
 
+    def row(self, measurement: str, goal_seconds: int, goal_mib: int | None = None) -> Row:
+        goal = f"{goal_seconds} s" + (f", {goal_mib} MiB" if goal_mib else "")
+        is_met = self.seconds <= goal_seconds and (not goal_mib or self.memory_mib <= goal_mib)
+        figures = f"{self.seconds:.1f} s", f"{self.cpu_seconds:.1f} s", f"{self.memory_mib:.0f} MiB"
+        return Row(measurement, goal, *figures, is_met)
+
     def json(self) -> Any:
         return json.loads(self.output)
 
     def json_lines(self) -> list[Any]:
         return [json.loads(line) for line in self.output.splitlines()]
-
-
-def environment(settings: Mapping[str, str] | None = None) -> dict[str, str]:
-    """Returns an environment without the caller's endpoints, credentials and proxies."""
-    return {name: os.environ[name] for name in ("PATH", "TMPDIR") if name in os.environ} | dict(settings or {})
 
 
 def almadia(*arguments: object, env: Mapping[str, str] | None = None) -> Finished:
@@ -78,15 +82,18 @@ def _stat_cpu_seconds(stat: str) -> float:
     return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
+def process_field(pid: int | None, file: str, label: str) -> int:
+    return int(Path(f"/proc/{pid}/{file}").read_text().split(f"\n{label}:")[1].split()[0])
+
+
 def peak_memory_mib(pid: int | None) -> float:
-    return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
+    return process_field(pid, "status", "VmHWM") / 1024
 
 
 def resident_mib(cluster: Cluster) -> float:
     """Returns the members' mean."""
     cluster.check_running()
-    texts = (Path(f"/proc/{member.pid}/status").read_text() for member in cluster)
-    return statistics.mean(int(text.split("VmRSS:")[1].split()[0]) for text in texts) / 1024
+    return statistics.mean(process_field(member.pid, "status", "VmRSS") for member in cluster) / 1024
 
 
 class MemberUsage:

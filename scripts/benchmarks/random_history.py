@@ -6,9 +6,9 @@ import random
 import time
 from typing import Any
 
-from gateway import encode, prefix_range
 from reference import Model
 
+from lib.client import encode, prefix_range
 from lib.cluster import Cluster
 from lib.outcome import fail, is_timeout, retryable, wait_for
 

@@ -4,8 +4,7 @@ import copy
 import dataclasses
 from collections.abc import Iterable, Sequence
 
-from gateway import decode
-
+from lib.client import decode
 from lib.member import Member
 
 

@@ -9,11 +9,11 @@ from collections.abc import Callable, Iterator
 
 from follower import Follower, restored
 from harness import Options, Row, note, running
-from object_store import ObjectStore
 from processes import almadia
 from random_history import RandomHistory
 from reference import State, read_state
 
+from lib.bucket import Bucket
 from lib.cluster import Cluster
 from lib.member import Member
 from lib.outcome import fail
@@ -24,7 +24,7 @@ FOLLOWER_FLAGS = ["--snapshot-every=10s"]
 class Faults:
     """Each fault lasts while changes are made."""
 
-    def __init__(self, cluster: Cluster, store: ObjectStore, follower: Follower, history: RandomHistory) -> None:
+    def __init__(self, cluster: Cluster, store: Bucket, follower: Follower, history: RandomHistory) -> None:
         self._cluster, self._store, self._follower, self._history = cluster, store, follower, history
 
     def all(self) -> list[Callable[[], contextlib.AbstractContextManager[None]]]:
@@ -70,7 +70,7 @@ def restore_points(options: Options) -> Iterator[Row]:
     rng, count = random.Random(seed), options.size(50, 6)
     with (
         running(flags=["--bcrypt-cost=4"]) as cluster,
-        ObjectStore(cluster[0].root) as store,
+        Bucket(cluster[0].root) as store,
         Follower(cluster, store, *FOLLOWER_FLAGS) as follower,
     ):
         follower.wait_until_archived(cluster[0].revision())

@@ -1,19 +1,18 @@
 """Performs the operations that an administrator or a failure causes on a cluster under load."""
 
 import shutil
-import subprocess
 import tempfile
 import time
 import urllib.error
 from collections.abc import Callable
 
-from processes import environment
 from scale_options import ScaleOptions
 from scale_samples import UNAVAILABLE, Record
 
 from lib.cluster import Cluster
 from lib.member import Member
-from lib.outcome import fail
+from lib.outcome import fail, retryable, wait_for
+from lib.process import run
 
 BACKUP = "backup from a follower"
 TRANSFER = "leader transfer"
@@ -35,7 +34,7 @@ def client_flags(cluster: Cluster) -> list[str]:
 
 
 class Operations:
-    """Each operation returns a description of its subject. A step that takes too long raises TimeoutError."""
+    """Each operation returns a description of its subject. A step that takes too long is a missed deadline."""
 
     def __init__(self, cluster: Cluster, options: ScaleOptions) -> None:
         self._cluster = cluster
@@ -50,9 +49,7 @@ class Operations:
         command += ["--timeout=5m", *client_flags(self._cluster)]
         if self._options.backup_rate:
             command.append(f"--max-rate={self._options.backup_rate}")
-        done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=self._timeout)
-        if done.returncode:
-            fail(f"the backup exited with code {done.returncode}: {done.stderr[-1000:]}")
+        run(*command, timeout=self._timeout)
         size = sum(file.stat().st_size for file in (member.root / directory).rglob("*"))
         return f"{member.name}, {size / 1e9:.2f} GB"
 
@@ -130,16 +127,18 @@ class Operations:
         self._retry(f"read from {member.name}", lambda: member.revision(CALL_TIMEOUT_SECONDS))
 
     def _retry(self, what: str, step: Callable[[], object], timeout: float = 0, pause: float = POLL_SECONDS) -> None:
-        deadline = time.monotonic() + (timeout or self._timeout)
-        reason = "the request had no effect"
-        while time.monotonic() < deadline:
+        reasons = ["the request had no effect"]
+
+        def attempt() -> bool:
             self._cluster.check_running()
             try:
                 if step():
-                    return
+                    return True
             except urllib.error.HTTPError as error:
-                reason = error.read().decode(errors="replace")
+                reasons.append(error.read().decode(errors="replace"))
             except UNAVAILABLE as error:
-                reason = repr(error)
+                reasons.append(repr(error))
             time.sleep(pause)
-        raise TimeoutError(f"failed to {what} in time: {reason}")
+            return False
+
+        wait_for(what, attempt, timeout or self._timeout, lambda _: retryable(f"failed to {what}: {reasons[-1]}"))

@@ -11,7 +11,6 @@ from collections.abc import Callable
 
 import scale_operations as names
 from harness import Row, note
-from processes import environment
 from scale_operations import Operations, client_flags
 from scale_options import ScaleOptions
 from scale_report import report
@@ -19,6 +18,7 @@ from scale_samples import Journal, highest_term, read_records, sampling
 
 from lib.cluster import Cluster, MemberSpec
 from lib.outcome import RETRYABLE, Outcome, fail, is_timeout, retryable
+from lib.process import environment
 
 # For the estimate of disk space: a key, the lease and the pods of a node, an average write, and the WAL.
 KEY_BYTES, NODE_BYTES, WRITE_BYTES, WAL_BYTES = 60, 4700, 780, 300e6

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from processes import cpu_seconds, thread_cpu_seconds
+from processes import cpu_seconds, process_field, thread_cpu_seconds
 
 from lib.cluster import Cluster
 from lib.member import Member
@@ -84,22 +84,18 @@ def _process_sample(pid: int | None) -> Record:
     return {
         "unix_seconds": time.time(),
         "pid": pid,
-        "rss_bytes": _process_field(pid, "status", "VmRSS") << 10,
-        "rss_peak_bytes": _process_field(pid, "status", "VmHWM") << 10,
+        "rss_bytes": process_field(pid, "status", "VmRSS") << 10,
+        "rss_peak_bytes": process_field(pid, "status", "VmHWM") << 10,
         "cpu_seconds": cpu_seconds(pid),
         "thread_cpu_seconds": thread_cpu_seconds(pid),
     }
 
 
-def _process_field(pid: int | None, file: str, label: str) -> int:
-    return int(Path(f"/proc/{pid}/{file}").read_text().split(f"\n{label}:")[1].split()[0])
-
-
 def _member_sample(member: Member) -> Record:
     sample: Record = {"disk_bytes": _directory_bytes(member.data_dir)}
     with contextlib.suppress(OSError):
-        sample["written_bytes"] = _process_field(member.pid, "io", "write_bytes")
-        sample["read_bytes"] = _process_field(member.pid, "io", "read_bytes")
+        sample["written_bytes"] = process_field(member.pid, "io", "write_bytes")
+        sample["read_bytes"] = process_field(member.pid, "io", "read_bytes")
     with contextlib.suppress(*UNAVAILABLE):
         status = member.call("maintenance/status", CALL_TIMEOUT_SECONDS)
         sample |= {"term": int(status["raftTerm"]), "is_leader": status.get("leader") == status["header"]["member_id"]}
@@ -113,11 +109,10 @@ def _member_sample(member: Member) -> Record:
 def _metrics(member: Member) -> dict[str, float]:
     """Returns each metric as the sum over its labels, without the buckets of histograms."""
     sums: dict[str, float] = collections.defaultdict(float)
-    with member.http.open(f"{member.url}/metrics", timeout=CALL_TIMEOUT_SECONDS) as response:
-        for line in response.read().decode().splitlines():
-            if line and not line.startswith("#") and "_bucket{" not in line:
-                series, _, value = line.rpartition(" ")
-                sums[series if series.startswith(LABELLED_METRICS) else series.partition("{")[0]] += float(value)
+    for line in member.page("/metrics", CALL_TIMEOUT_SECONDS).splitlines():
+        if line and not line.startswith("#") and "_bucket{" not in line:
+            series, _, value = line.rpartition(" ")
+            sums[series if series.startswith(LABELLED_METRICS) else series.partition("{")[0]] += float(value)
     return sums
 
 

@@ -7,7 +7,6 @@ import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from gateway import encode
 from harness import Options, Row, TableRow, running
 from processes import resident_mib
 
@@ -74,7 +73,7 @@ def gigabytes_per_day(cluster: Cluster, put_count: int) -> float:
     rng, before = random.Random(1), device_bytes_written(cluster.root)
     for number in range(put_count):
         next_put = time.monotonic() + 1 / PUTS_PER_SECOND
-        cluster[0].call("kv/put", key=encode(f"key-{number % KEY_COUNT}"), value=encode(rng.randbytes(VALUE_BYTES)))
+        cluster[0].put(f"key-{number % KEY_COUNT}", rng.randbytes(VALUE_BYTES))
         time.sleep(max(0, next_put - time.monotonic()))
     bytes_per_put = (device_bytes_written(cluster.root) - before) / put_count / len(cluster.members)
     return bytes_per_put * PUTS_PER_SECOND * SECONDS_PER_DAY / 1e9

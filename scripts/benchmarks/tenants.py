@@ -8,11 +8,13 @@ import os
 import time
 from collections.abc import Iterator
 
-from gateway import Connection, Rejected, at_rate, encode, percentile, prefix_range
+from gateway import Connection, Rejected, at_rate, percentile
 from harness import ETCD_FLAGS, Options, Row, TableRow, running
+from latency import preload
 from load import Load
 from processes import MemberUsage, almadia, preferred
 
+from lib.client import encode, prefix_range
 from lib.member import Member
 from lib.outcome import fail, retryable
 
@@ -98,8 +100,7 @@ def measure(name: str, binary: str, count: int, options: Options) -> Result:
     with running(binary=binary, flags=["--bcrypt-cost=4", *(ETCD_FLAGS if is_etcd else [])]) as cluster:
         leader = cluster.leader()
         keys, quota_bytes = options.size(10_000, 500), options.size(32, 2) << 20
-        with Load(["get"], leader.url, keys=keys, value_bytes=1024, clients=1, duration="1ms") as preload:
-            preload.report()
+        preload(cluster, keys, 1024)
         for user, prefix in (prefixes | {NOISY: NOISY_PREFIX}).items():
             add_user(leader, user, prefix)
             if not is_etcd:
