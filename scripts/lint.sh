@@ -4,7 +4,7 @@
 #   scripts/lint.sh [FILE...]      default: all such scripts, committed or not
 set -euo pipefail
 files=()
-for file in "$@"; do files+=("$(realpath --relative-to="$(dirname "$0")/.." "$file")"); done
+for file in "$@"; do files+=("$(realpath --no-symlinks --relative-to="$(dirname "$0")/.." "$file")"); done
 cd "$(dirname "$0")/.."
 source scripts/lib/tools.sh
 source scripts/lib/outcome.sh

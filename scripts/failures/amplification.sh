@@ -5,9 +5,13 @@
 #
 # ALMADIA names the binary. Needs Linux 5.19 or later, and root or unprivileged user namespaces.
 set -euo pipefail
-here=$(dirname "$0")
-# shellcheck source=../lib/tools.sh
-source "$here/../lib/tools.sh"
-
-need_python_packages failures h2==4.4.1
-exec "$python" -B "$here/amplification_main.py" "$@"
+kind=test_history arguments=()
+for argument in "$@"; do
+    case $argument in
+        --fills) kind=test_fill ;;
+        --plan) arguments+=(--plan --collect-only --override-ini=verbosity_test_cases=-2) ;;
+        --verbose) arguments+=(--capture=no) ;;
+        *) arguments+=("$argument") ;;
+    esac
+done
+exec "$(dirname "$0")/../test.sh" --release --suite tests/amplification -k $kind "${arguments[@]}"

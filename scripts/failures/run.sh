@@ -6,10 +6,6 @@
 # ALMADIA names the binary. ALMADIA_ETCD_BIN names etcd's; without it, etcd 3.7 is built once. Needs Linux 5.19 or
 # later, and root or unprivileged user namespaces.
 set -euo pipefail
-here=$(dirname "$0")
-# shellcheck source=../lib/tools.sh
-source "$here/../lib/tools.sh"
-
-need_packages ip=iproute2 faketime=faketime >&2
-need_python_packages failures h2==4.4.1
-exec "$python" -B "$here/main.py" --etcd-cache "$tools_cache/etcd-3.7" "$@"
+system=both
+if [[ " $* " = *" --short "* ]]; then system=almadia; fi
+exec "$(dirname "$0")/../test.sh" --release --suite tests/failures --system=$system --jobs=6 "$@"

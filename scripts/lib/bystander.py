@@ -60,13 +60,13 @@ class Report:
     duplicate_events: list[str] = dataclasses.field(default_factory=list)
     reordered_events: list[str] = dataclasses.field(default_factory=list)
 
-    def check(self) -> None:
+    def check(self, needs_writes: bool = True) -> None:
         """Fails on what no fault excuses. The test judges errors, latencies and cancellations."""
         if self.lost_writes:
             fail(f"{len(self.lost_writes)} acknowledged writes were lost: {self}")
         if self.stale_reads or self.missed_events or self.duplicate_events or self.reordered_events:
             fail(f"the bystander saw wrong results: {self}")
-        if not self.latencies["put"]:
+        if needs_writes and not self.latencies["put"]:
             retryable(f"no write of the bystander was acknowledged: {self.errors}")
 
 

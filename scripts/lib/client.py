@@ -67,6 +67,22 @@ class Client:
         lines = (line.rpartition(" ") for line in self.page("/metrics").splitlines())
         return next((float(value) for name, _, value in lines if name == series), None)
 
+    def status(self) -> Any:
+        """Is empty if the member does not respond."""
+        return self.try_call("maintenance/status", 2) or {}
+
+    def serves_reads(self, timeout: float = 1) -> bool:
+        """Whether a linearizable read succeeds, which needs a leader and a member that has caught up."""
+        return self.try_call("kv/range", timeout, key="AA==") is not None
+
+    def readiness_failure(self, timeout: float = 15) -> str | None:
+        """Returns why /readyz fails, or None if it passes."""
+        try:
+            self.page("/readyz", timeout)
+        except REQUEST_ERRORS as error:
+            return error.read().decode() if isinstance(error, urllib.error.HTTPError) else str(error)
+        return None
+
     def revision(self, timeout: float = 120) -> int:
         return int(self.call("kv/range", timeout, key="AA==")["header"]["revision"])
 

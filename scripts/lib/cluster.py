@@ -2,7 +2,6 @@
 
 import contextlib
 import dataclasses
-import http.client
 import signal
 import subprocess
 import sys
@@ -159,9 +158,7 @@ class Cluster:
 
         def all_serve() -> bool:
             self.check_running()
-            with contextlib.suppress(http.client.HTTPException):
-                return all(member.revision(timeout=10) for member in self.responsive())
-            return False
+            return all(member.serves_reads(10) for member in self.responsive())
 
         wait_for("all members to serve reads", all_serve, timeout)
 
@@ -177,10 +174,9 @@ class Cluster:
             self.check_running()
             claims: dict[int, Member] = {}
             for member in self.responsive():
-                with contextlib.suppress(OSError, http.client.HTTPException):
-                    status = member.call("maintenance/status", timeout=2)
-                    if status.get("leader") and status["leader"] == status["header"].get("member_id"):
-                        claims[int(status.get("raftTerm", 0))] = member
+                status = member.status()
+                if status.get("leader") and status["leader"] == status["header"].get("member_id"):
+                    claims[int(status.get("raftTerm", 0))] = member
             return claims[max(claims)] if claims else None
 
         return wait_for("a leader", find, timeout)

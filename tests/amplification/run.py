@@ -1,8 +1,6 @@
-"""Runs the steps of one amplifying history on real members, and judges the result."""
+"""Runs the steps of one amplifying history on real members, and measures their memory."""
 
 import contextlib
-import functools
-import os
 import random
 import shutil
 import threading
@@ -10,16 +8,15 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from amplification_client import PREV_KV, TXN_OPS_MAX, AmplifyingClient
-from amplification_plan import HistoryPlan
-from clients import serves_reads
-from lasting_faults import repeated
-from sync_delay import HANG, SyncDelay
-from testbed import MIB, fill_directory, memory_goal_mib, mount_tmpfs
-
 from lib.cluster import Cluster, MemberSpec
 from lib.member import Member
 from lib.outcome import fail
+from lib.probe import repeated
+from lib.resources import MIB, fill_directory, mount_tmpfs, peak_memory_mib
+from lib.sync_delay import HANG, SyncDelay
+
+from .client import PREV_KV, TXN_OPS_MAX, AmplifyingClient
+from .plan import HistoryPlan
 
 # Recovery takes a few seconds. A member that needs this long is stuck, which is a wrong result and not retried.
 RECOVERY_SECONDS_MAX = 45
@@ -34,7 +31,6 @@ class HistoryRun(contextlib.ExitStack):
 
     def __init__(self, plan: HistoryPlan, directory: Path) -> None:
         super().__init__()
-        os.environ["DATA_DIR"] = os.environ["TMPDIR"] = str(directory)
         self.plan, self.directory, self.rng = plan, directory, random.Random(plan.seed)
         flags = [f"--memory-budget-bytes={plan.budget_mib * MIB}", f"--max-txn-ops={TXN_OPS_MAX}"]
         flags += ["--auto-compaction-retention=1h"] if plan.has_retention else []
@@ -56,10 +52,7 @@ class HistoryRun(contextlib.ExitStack):
         return self.directory / f"{member.name}-{'wal' if kind == 'wal' else 'data'}"
 
     def mount(self, member: Member, kind: str, size_mib: int) -> Path:
-        volume = self.volume(member, kind)
-        volume.mkdir()
-        mount_tmpfs(volume, size_mib)
-        return volume / "member"
+        return mount_tmpfs(self.volume(member, kind), size_mib) / "member"
 
     def actions(self) -> dict[str, Callable[[], object]]:
         client = self.client
@@ -81,7 +74,9 @@ class HistoryRun(contextlib.ExitStack):
             "delete_all": lambda: self.require("the deletion of all keys", client.delete_all),
             "resume": self.resume,
             # A follower with a full volume may lag until the keys are deleted.
-            "verify_available": lambda: self.verify([m for m in self.cluster if m is client.member or serves_reads(m)]),
+            "verify_available": lambda: self.verify(
+                [m for m in self.cluster if m is client.member or m.serves_reads()]
+            ),
             "verify": lambda: self.verify(self.cluster.members),
         }
 
@@ -97,10 +92,6 @@ class HistoryRun(contextlib.ExitStack):
                 self.measure()
                 state = f"peak {self.peak_mib} MiB, data {self.used_mib()} MiB"
                 print(f"{time.monotonic() - began:5.1f} s  {step:20} {state}  {self.client.summary()}", flush=True)
-        goal_mib = memory_goal_mib(self.plan.budget_mib)
-        if self.peak_mib > goal_mib:
-            fail(f"memory: {self.peak_place} took {self.peak_mib} MiB, more than {goal_mib} MiB")
-        print(f"passed in {time.monotonic() - began:.0f} s with a peak of {self.peak_mib} of {goal_mib} MiB")
 
     def used_mib(self) -> list[int]:
         return [shutil.disk_usage(self.volume(member, "data")).used // MIB for member in self.cluster]
@@ -109,8 +100,7 @@ class HistoryRun(contextlib.ExitStack):
         for member in self.cluster:
             if process := member.process:
                 with contextlib.suppress(OSError, IndexError), self._peak_lock:
-                    kib = Path(f"/proc/{process.pid}/status").read_text().split("VmHWM:")[1].split()[0]
-                    if (peak_mib := int(kib) >> 10) > self.peak_mib:
+                    if (peak_mib := int(peak_memory_mib(process.pid))) > self.peak_mib:
                         self.peak_mib, self.peak_place = peak_mib, f"{member.name} in the step {self.step}"
 
     def require(self, what: str, attempt: Callable[[], object]) -> None:
@@ -168,10 +158,10 @@ class HistoryRun(contextlib.ExitStack):
             (member.stop if is_graceful else member.kill)()
         for member in self.cluster:
             member.spawn()
-        self.require("a read", lambda: serves_reads(self.client.member))
+        self.require("a read", self.client.member.serves_reads)
 
     def resume(self) -> None:
-        self.require("a read", lambda: serves_reads(self.client.member))
+        self.require("a read", self.client.member.serves_reads)
         self.require("the compaction", self.client.compact)
         for member in self.cluster:
             self.client.member = member
@@ -179,6 +169,6 @@ class HistoryRun(contextlib.ExitStack):
 
     def verify(self, members: list[Member]) -> None:
         for member in members:
-            self.require(f"a read on {member.name}", functools.partial(serves_reads, member))
+            self.require(f"a read on {member.name}", member.serves_reads)
             if difference := self.client.first_difference(member):
                 fail(f"lost write: {difference}")

@@ -2,7 +2,6 @@
 
 import base64
 import collections
-import contextlib
 import dataclasses
 import functools
 import itertools
@@ -11,12 +10,12 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from amplification_plan import RecordShape
-from clients import encode, status
-from grpc_client import Connection, message
-
+from lib.client import encode
+from lib.grpc_client import Connection, message
 from lib.member import Member
 from lib.outcome import wait_for
+
+from .plan import RecordShape
 
 REQUEST_BYTES_MAX = 1 << 20
 TXN_OPS_MAX = 2000
@@ -61,7 +60,7 @@ class AmplifyingClient:
 
     def call(self, method: str, request: bytes) -> bool:
         try:
-            with contextlib.closing(Connection(self.member.url, self.timeout)) as connection:
+            with Connection(self.member.url, self.timeout) as connection:
                 connection.call(method, request)
         except OSError as error:
             self.outcomes.append(str(error))
@@ -153,7 +152,7 @@ class AmplifyingClient:
             self._note_deletion(groups, self.call("Lease/LeaseRevoke", message((1, lease))))
 
     def compact(self) -> bool:
-        if not (header := status(self.member).get("header")):
+        if not (header := self.member.status().get("header")):
             return False
         return self.call("KV/Compact", message((1, int(header["revision"])))) or "been compacted" in self.outcomes[-1]
 

@@ -1,13 +1,18 @@
 """Calls etcd's gRPC API with control over when responses are read, which gRPC libraries do not offer."""
 
+import contextlib
 import socket
 import struct
 import urllib.parse
 from collections.abc import Iterator
 
-import h2.connection
-import h2.events
-import h2.settings
+from .outcome import skip
+
+# Tests are collected without it.
+with contextlib.suppress(ImportError):
+    import h2.connection
+    import h2.events
+    import h2.settings
 
 WINDOW_BYTES_MAX = 2**31 - 1
 
@@ -26,10 +31,12 @@ def _varint(value: int) -> bytes:
     return bytes([value]) if value < 128 else bytes([value & 127 | 128]) + _varint(value >> 7)
 
 
-class Connection:
+class Connection(contextlib.AbstractContextManager["Connection"]):
     """One HTTP/2 connection. Its windows are as large as possible, so only reading the socket paces the server."""
 
     def __init__(self, url: str, timeout: float = 60) -> None:
+        if "h2" not in globals():
+            skip("the package h2 is missing; scripts/test.sh installs it")
         address = urllib.parse.urlsplit(url)
         self._authority = address.netloc
         self._socket = socket.create_connection((str(address.hostname), address.port or 80), timeout)
@@ -44,7 +51,7 @@ class Connection:
         # The server's settings: its limits apply to the first request already.
         self.receive()
 
-    def close(self) -> None:
+    def __exit__(self, *_: object) -> None:
         self._socket.close()
 
     def send(self, method: str, request: bytes, *, end_stream: bool = True) -> int:
@@ -60,7 +67,7 @@ class Connection:
         self._flush()
         return stream
 
-    def call(self, method: str, request: bytes) -> None:
+    def call(self, method: str, request: bytes) -> bool:
         """Waits for the end of a call. Raises OSError unless it succeeded."""
         stream = self.send(method, request)
         while stream not in self._results:
@@ -68,6 +75,7 @@ class Connection:
         result = self._results.pop(stream)
         if result.get(b"grpc-status") != b"0":
             raise OSError(f"{method} failed: {urllib.parse.unquote(result.get(b'grpc-message', b'stream reset'))}")
+        return True
 
     def receive(self, size: int = 1 << 16) -> None:
         """Reads from the socket once, and discards response bodies."""

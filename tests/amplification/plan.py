@@ -41,7 +41,7 @@ class HistoryPlan:
         parts += [f"WAL {self.wal_mib} MiB"] if self.wal_mib else []
         parts += ["retention 1h"] if self.has_retention else []
         parts += [f"{self.faulty_volume} volume {self.fault}"] if self.fault else []
-        return f"seed {self.seed}: {', '.join(parts)}, {self.shape}"
+        return f"seed {self.seed}: {', '.join(parts)}, {self.shape}\n  {' '.join(self.steps)}"
 
 
 def draw_history(seed: int) -> HistoryPlan:

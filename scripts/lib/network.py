@@ -46,6 +46,11 @@ class Link:
         return now + self.delay_seconds
 
 
+def set_loss(links: list[Link], loss: float) -> None:
+    for link in links:
+        link.loss = loss
+
+
 class Network:
     """Needs network and mount namespaces of its own, whose end removes everything that it creates."""
 
@@ -59,15 +64,6 @@ class Network:
 
     def wrapper(self, index: int) -> list[str]:
         return ["nsenter", f"--net={self._namespaces[index]}"]
-
-    def outgoing(self, index: int) -> list[Link]:
-        return [link for (source, _), link in self.links.items() if source == index]
-
-    def incoming(self, index: int) -> list[Link]:
-        return [link for (_, target), link in self.links.items() if target == index]
-
-    def between(self, one: int, other: int) -> list[Link]:
-        return [self.links[one, other], self.links[other, one]]
 
     def heal(self) -> None:
         for link in self.links.values():

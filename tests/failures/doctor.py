@@ -1,18 +1,16 @@
 """Runs `almadia doctor` and its advice as an operator would, and measures what it says."""
 
 import json
-import os
 import subprocess
-import sys
 import time
 from typing import Any
 
-from clients import NEVER, seconds_until
-from scenario import EVENTUALLY, Measurement, errors, seconds
-from testbed import Testbed
-
 from lib.member import Member
-from lib.outcome import fail
+from lib.outcome import fail, wait_for
+from lib.probe import NEVER, seconds_until
+from lib.process import Process, run
+from tests.fixtures.measurements import EVENTUALLY
+from tests.fixtures.testbed import Testbed
 
 # The kind of a finding, and the member that its message must name.
 Cause = tuple[str, Member | None]
@@ -21,6 +19,8 @@ WAIT_SECONDS = 90
 
 class Doctor:
     def __init__(self, bed: Testbed, *options: str) -> None:
+        if certificates := bed.cluster.certificates:
+            options += (f"--cacert={certificates.ca}",)
         self.bed, self.options, self.endpoints = bed, list(options), bed.cluster.endpoints
         self.findings: list[Any] = []
         # The short form must pass on a machine of any speed, where members may really be slow to respond.
@@ -29,23 +29,22 @@ class Doctor:
     def almadia(self, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         command = [self.bed.binary, "--endpoints", self.endpoints, *self.options, *words]
         command += ["--ignore=slow_link"] if self.is_short and words[0] == "doctor" else []
-        done = subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, timeout=120)
-        if check and done.returncode:
-            fail(f"almadia {words[0]} exited with code {done.returncode}: {done.stderr}")
-        return done
+        return run(*command, code=0 if check else None, stdin=subprocess.DEVNULL, timeout=120)
+
+    def running(self, *words: str) -> Process:
+        return Process([self.bed.binary, "--endpoints", self.endpoints, *words], self.bed.directory)
 
     def is_healthy(self, *words: str) -> bool:
         """Runs the command once, and keeps its findings."""
         done = self.almadia("doctor", "-o", "json", *words, check=False)
         self.findings = json.loads(done.stdout or fail(done.stderr))["findings"]
-        if done.returncode != any(finding["severity"] == "problem" for finding in self.findings):
-            fail(f"exit code {done.returncode} contradicts {self.findings}")
+        assert done.returncode == any(finding["severity"] == "problem" for finding in self.findings), self.findings
         return done.returncode == 0
 
     def kinds(self) -> list[str]:
         return [finding["kind"] for finding in self.findings]
 
-    def names(self, *causes: Cause) -> Measurement:
+    def names(self, *causes: Cause) -> None:
         """Measures the time from now until a run has ended that lists these causes before all other findings."""
 
         def matches(finding: Any, kind: str, member: Member | None) -> bool:
@@ -61,19 +60,16 @@ class Doctor:
         took = seconds_until(are_first, WAIT_SECONDS)
         self.print_findings(None if took == NEVER else len(causes))
         goal = EVENTUALLY if self.is_short else 10
-        return seconds(f"names {' and '.join(dict.fromkeys(kind for kind, _ in causes))}", took, goal)
+        self.bed.seconds(f"names {' and '.join(dict.fromkeys(kind for kind, _ in causes))}", took, goal)
 
     def follow_advice(self) -> None:
         """Pastes the commands of the first finding into a shell."""
         for command in self.findings[0]["commands"] or fail(f"no command in {self.findings[0]}"):
             script = f'almadia() {{ "$0" "$@"; }}; {command}'
             # A slow machine needs a longer timeout.
-            env = os.environ | {"ALMADIA_TIMEOUT": "60s"}
-            done = subprocess.run(["bash", "-c", script, self.bed.binary], capture_output=True, text=True, env=env)
-            if done.returncode:
-                fail(f"{command}: {done.stderr}")
+            run("bash", "-c", script, self.bed.binary, env={"ALMADIA_TIMEOUT": "60s"})
 
-    def ends(self) -> Measurement:
+    def ends(self) -> None:
         """Waits until there is no problem, and the first finding is gone. Past elections cannot be repaired."""
         kind = self.kinds()[0]
         took = seconds_until(
@@ -81,17 +77,16 @@ class Doctor:
         )
         if took == NEVER:
             self.print_findings()
-        return seconds(f"{kind} ends", took)
+        self.bed.seconds(f"{kind} ends", took)
 
-    def allows_only(self, *stoppable: Member) -> Measurement:
+    def allows_only(self, *stoppable: Member) -> None:
         """A refusal may be temporary, but a wrong permission is always an error."""
 
         def code(member: Member) -> int:
             return self.almadia("doctor", "--can-stop", member.name, check=False).returncode
 
-        wrong = sum(code(member) != 1 for member in self.bed.cluster if member not in stoppable)
-        wrong += seconds_until(lambda: not any(map(code, stoppable)), WAIT_SECONDS) == NEVER
-        return errors("wrong verdicts of --can-stop", wrong)
+        assert not [member.name for member in self.bed.cluster if member not in stoppable and code(member) != 1]
+        wait_for("--can-stop to allow it", lambda: not any(map(code, stoppable)), WAIT_SECONDS, on_timeout=fail)
 
     def false_alarms(self, run_count: int) -> int:
         count = 0
@@ -104,4 +99,4 @@ class Doctor:
 
     def print_findings(self, count: int | None = None) -> None:
         for finding in self.findings[:count]:
-            print(f"  {finding['severity']}: {finding['message']}", file=sys.stderr)
+            print(f"  {finding['severity']}: {finding['message']}")

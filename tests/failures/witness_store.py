@@ -6,10 +6,9 @@ import threading
 import time
 import urllib.parse
 
-from clients import encode
-from testbed import Testbed, mount_tmpfs
-
 from lib.member import LOOPBACK, Member, server_command
+from lib.resources import mount_tmpfs
+from tests.fixtures.testbed import Testbed
 
 
 class WitnessStore:
@@ -23,9 +22,7 @@ class WitnessStore:
         self.loses_response_to: bytes | None = None
         self.lost_count = 0
         self.member = bed.enter_context(Member(*server_command(bed.binary), name="witness"))
-        volume = bed.directory / "witness"
-        volume.mkdir()
-        mount_tmpfs(volume, 1024)
+        volume = mount_tmpfs(bed.directory / "witness", 1024)
         self.member.data_dir, self.member.log = volume / "data", bed.directory / "witness.log"
         self.member.start()
         self._listener = socket.create_server(("", 0))
@@ -34,11 +31,8 @@ class WitnessStore:
     def flag(self, host: str) -> str:
         return f"--witness=etcd://{host}:{self._listener.getsockname()[1]}/site"
 
-    def record_count(self) -> int:
-        return int(self.member.call("kv/range", key=encode(b"\0"), range_end=encode(b"\0")).get("count", 0))
-
-    def delete_records(self) -> None:
-        self.member.call("kv/deleterange", key=encode(b"\0"), range_end=encode(b"\0"))
+    def cut(self, member: Member) -> None:
+        self.cut_off.add(str(urllib.parse.urlsplit(member.url).hostname))
 
     def heal(self) -> None:
         self.delay_seconds, self.cut_off, self.loses_response_to = 0, set(), None
