@@ -5,13 +5,5 @@
 #
 # Exit code 3: user namespaces, MinIO or age are unavailable.
 set -euo pipefail
-scripts=$(realpath "$(dirname "$0")/..")
-# shellcheck source=../lib/tools.sh
-source "$scripts/lib/tools.sh"
-
-export PATH=$PATH:/usr/sbin
-need_packages ip=iproute2 age-keygen=age
-unshare --map-root-user --net --pid --fork --mount-proc ip link add switch type bridge ||
-    unavailable "cannot create namespaces with a network bridge"
-minio=$(find_minio)
-MINIO=$minio PYTHONPATH=$scripts PYTHONDONTWRITEBYTECODE=1 exec python3 "$scripts/procedures/main.py" "$@"
+# Scenarios mostly wait for elections and shutdowns, so there can be more jobs than cores.
+exec "$(dirname "$0")/../test.sh" --suite tests/procedures --jobs=4 "${@/#--verbose/-rA}"

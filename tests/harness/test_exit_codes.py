@@ -8,6 +8,7 @@ import pytest
 SUITE = """
 import os, pytest
 from lib.outcome import fail, retryable, skip
+from tests.fixtures.measurements import Measurement
 
 @pytest.fixture
 def loses_write():
@@ -25,8 +26,8 @@ def test_wrong_then_late():
     try: fail("lost")
     finally: retryable("late")
 def test_dies(): os._exit(0)
-@pytest.mark.isolated
-def test_isolated(): assert os.getpid() != 1, "is process 1"
+@pytest.mark.parametrize("value", [2, 1], ids=[pytest.HIDDEN_PARAM, "on-etcd"])
+def test_worse(value, record_property): record_property("memory", Measurement(value, "MiB", 3, tolerance=0))
 def test_timeout(): raise TimeoutError
 @pytest.mark.retry_timeouts
 def test_allowed_timeout(): raise TimeoutError
@@ -40,7 +41,7 @@ CASES = {
     "wrong-then-late": (1, "1 failed"),
     "timeout": (1, "1 failed"),
     "dies --jobs=2": (1, "1 failed"),
-    "isolated": (1, "1 failed"),
+    "worse": (1, "1 failed, 1 passed"),
     "3-4": (1, "no case matches '4'"),
     "-k seed9": (1, "deselected"),
 }

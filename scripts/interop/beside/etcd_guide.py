@@ -8,9 +8,9 @@ import shutil
 from typing import Any
 
 from etcd_site import Follower, Site, encode, expect
-from procedures.pages import ROOT, page_steps
 
 from lib.control_plane import VERSION, ControlPlane, conda_program
+from lib.manual import ROOT, page_steps
 from lib.outcome import fail
 
 PKI = "/etc/kubernetes/pki/etcd"

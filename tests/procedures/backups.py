@@ -1,56 +1,12 @@
-"""Follows docs/operating/backup.md."""
+"""Performs the steps of a backup and a restore that several pages share."""
 
 import json
 import re
-import shutil
 
-from lab import Lab, expect, find, scenario
-from machine import stop
-from pages import Step
+from lib.manual import Step
 
-
-@scenario
-def snapshot(lab: Lab) -> None:
-    old_id = lab.start()
-    lab.admin.run(lab["backup:save"])
-    saved = lab.data
-    lab.write()
-    for member in lab.members:
-        lab.admin.copy("backup.db", member)
-    retire_cluster(lab)
-    restore(lab, lab["backup:restore"], saved, old_id)
-
-
-@scenario
-def scheduled(lab: Lab) -> None:
-    a, b, c = lab.members
-    old_id = lab.start()
-    cron = lab["backup:cron"].replace("0 * * * * ", "")
-    a.run(cron)
-    lab.write()
-    a.run(lab["backup:max-rate"])
-    saved = lab.data
-    lab.write()
-    a.run(lab["backup:verify-series"])
-    for member in (b, c):
-        shutil.copytree(a.home / "backups/almadia", member.home / "backups/almadia")
-    retire_cluster(lab)
-    restore(lab, lab["backup:restore-newest"], saved, old_id)
-    # The entry has no --endpoints, so it depends on the flags of the restored member.
-    a.run(cron)
-
-
-@scenario
-def encrypted(lab: Lab) -> None:
-    a = lab.members[0]
-    public_key = find(r"age1\w+", a.run(lab["backup:keygen"]))
-    old_id = start_with_archive(lab, lab["backup:follow-encrypted"].replace("age1…", public_key))
-    stop_archive(lab)
-    find("is encrypted", lab.admin.run(lab["continuous-backup:verify-archive"], code=1))
-    for member in lab.members:
-        a.copy("identity.txt", member)
-    retire_cluster(lab)
-    restore(lab, lab["backup:restore-encrypted"], lab.data, old_id)
+from .lab import Lab, find
+from .machine import stop
 
 
 def retire_cluster(lab: Lab) -> None:
@@ -66,7 +22,7 @@ def restore(lab: Lab, step: Step, saved: dict[str, str], old_id: str) -> None:
     for member in lab.members:
         member.run(member.own(step))
     lab.data = saved
-    expect("the cluster ID is new", lab.start("backup:start") != old_id, True)
+    assert lab.start("backup:start") != old_id
     lab.admin.run(lab["backup:compare"])
     a.run(lab["continuous-backup:health"])
     # A client that resumes from a revision of the old cluster must be told to list the keys again.

@@ -1,14 +1,13 @@
 """Follows docs/operating/two-members.md."""
 
-from lab import Lab, expect, find, scenario
-from machine import Machine, stop
-from pages import Step
-
+from lib.manual import Step
 from lib.witness import state_in
 
+from .lab import Lab, find
+from .machine import Machine, stop
 
-@scenario
-def replace_and_recover(lab: Lab) -> None:
+
+def test_replace_and_recover(lab):
     a, b = start(lab)
     find(r"\bprotected\b", a.run(lab["two-members:status"]))
     b.lose_disk()
@@ -27,11 +26,10 @@ def replace_and_recover(lab: Lab) -> None:
     a.start(lab["two-members:force"])
     lab.data = saved
     lab.check(a)
-    expect("the cluster ID is new", add_second(lab) != old_id, True)
+    assert add_second(lab) != old_id
 
 
-@scenario
-def shut_down_and_change_witness(lab: Lab) -> None:
+def test_shut_down_and_change_witness(lab):
     _, b = start(lab)
     step = lab["two-members:start"]
     leave_waiting(lab)
@@ -42,8 +40,7 @@ def shut_down_and_change_witness(lab: Lab) -> None:
     restart_each(lab, step.replace(find(r"--witness \S+", step.commands), ""))
 
 
-@scenario
-def self_managed(lab: Lab) -> None:
+def test_self_managed(lab):
     start_store(lab)
     lab.members = [lab.add_machine(f"almadia-{ordinal}", f"10.0.0.1{ordinal}") for ordinal in range(2)]
     flag = find(r"--witness \S+", lab["two-members:start"].commands)
@@ -55,7 +52,7 @@ def self_managed(lab: Lab) -> None:
     lab.members[0].lose_disk()
     lab.members[0].start(step)
     wait_for_state(lab, "protected", *lab.members)
-    expect("cluster ID", lab.check(), cluster_id)
+    assert lab.check() == cluster_id
 
 
 def start_store(lab: Lab) -> None:
@@ -75,7 +72,7 @@ def start(lab: Lab) -> list[Machine]:
 
 
 def wait_for_state(lab: Lab, state: str, *members: Machine) -> None:
-    lab.wait(f"the state {state}", lambda: all(state_in(lab.request(m.address, "/metrics")) == state for m in members))
+    lab.wait(f"the state {state}", lambda: all(state_in(lab.client(m).page("/metrics")) == state for m in members))
 
 
 def add_second(lab: Lab) -> str:

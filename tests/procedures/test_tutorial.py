@@ -2,15 +2,14 @@
 
 import re
 
-from lab import Lab, find, scenario
-from machine import Machine, stop
-from pages import Step
-
+from lib.manual import Step
 from lib.outcome import fail
 
+from .lab import find
+from .machine import Machine, stop
 
-@scenario
-def first_steps(lab: Lab) -> None:
+
+def test_first_steps(lab):
     machine = lab.admin
     machine.start(lab["tutorial:start"])
     lab.wait_for_log(machine, "ready to serve client requests")

@@ -5,8 +5,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from pages import Step
-
+from lib.manual import Step
 from lib.outcome import fail
 
 DEADLINE_SECONDS = 120
@@ -39,6 +38,7 @@ class Machine:
         self.release = "new"
         # The `export` commands of earlier steps, as in an interactive shell.
         self.exports: list[str] = []
+        self.executed_steps: set[str] = set()
         shell(f"""
             mkdir -p {name}/lib/almadia {name}/backups
             touch {name}/net
@@ -103,7 +103,7 @@ class Machine:
     def _spawn(self, step: Step | str, output: int, prefix: str = "") -> subprocess.Popen[bytes]:
         commands = step.commands if isinstance(step, Step) else step
         if isinstance(step, Step):
-            # main.py collects these lines to find the steps that did not run.
+            self.executed_steps.add(step.name)
             print(f"# step {step.name} ({step.location})")
         print(f"{self.name}$ {commands}")
         script = ["mount -n --bind backups /var/backups", "mount -n --bind lib /var/lib", *self.exports]

@@ -1,11 +1,9 @@
 """Follows docs/operating/continuous-backup.md."""
 
-from lab import Lab, scenario
-from page_backup import last_write_time, restore, retire_cluster, start_with_archive, stop_archive
+from .backups import last_write_time, restore, retire_cluster, start_with_archive, stop_archive
 
 
-@scenario
-def to_a_point(lab: Lab) -> None:
+def test_to_a_point(lab):
     old_id = start_with_archive(lab, lab["continuous-backup:follow"])
     saved, time = lab.data, last_write_time(lab)
     lab.write()

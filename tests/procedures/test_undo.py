@@ -1,11 +1,10 @@
 """Follows docs/operating/undo.md."""
 
-from lab import Lab, find, scenario
-from page_backup import last_write_time, start_with_archive, stop_archive
+from .backups import last_write_time, start_with_archive, stop_archive
+from .lab import find
 
 
-@scenario
-def deleted_key(lab: Lab) -> None:
+def test_deleted_key(lab):
     a = lab.members[0]
     start_with_archive(lab, lab["continuous-backup:follow"])
     # The cluster is younger than the example's ten minutes.

@@ -1,14 +1,13 @@
 """Follows docs/operating/upgrade.md, from the binary in --old to the binary under test."""
 
-from lab import Lab, expect, find, scenario
-from machine import Machine, stop
-from page_backup import restore, retire_cluster
+from .backups import restore, retire_cluster
+from .lab import Lab, find
+from .machine import Machine, stop
 
 USUAL, HELD_BACK = "install:three-members", "upgrade:start-held-back"
 
 
-@scenario
-def rolling(lab: Lab) -> None:
+def test_rolling(lab):
     a = lab.members[0]
     install_old(lab)
     cluster_id = lab.start()
@@ -25,8 +24,7 @@ def rolling(lab: Lab) -> None:
     restore(lab, lab["backup:restore"], saved, cluster_id)
 
 
-@scenario
-def rollback(lab: Lab) -> None:
+def test_rollback(lab):
     install_old(lab)
     has_setting = lab.members[0].run("almadia server --help | grep -e --max-cluster-version || true")
     old_start = HELD_BACK if has_setting else USUAL
@@ -34,7 +32,7 @@ def rollback(lab: Lab) -> None:
     roll(lab, "new", HELD_BACK, cluster_id)
     roll(lab, "old", old_start, cluster_id)
     roll(lab, "new", HELD_BACK, cluster_id)
-    expect("cluster versions", cluster_versions(lab), {2})
+    assert cluster_versions(lab) == {2}
     roll(lab, "new", USUAL, cluster_id)
     wait_for_raised_version(lab)
 
@@ -48,7 +46,7 @@ def roll(lab: Lab, release: str, start: str, cluster_id: str) -> None:
     """Performs steps 3 to 5, with the leader last, and writes while each member is down."""
 
     def is_leader(member: Machine) -> bool:
-        status = lab.call(member, "maintenance/status")
+        status = lab.client(member).call("maintenance/status")
         return bool(status.get("leader") == status["header"]["member_id"])
 
     for member in sorted(lab.members, key=is_leader):
@@ -58,12 +56,12 @@ def roll(lab: Lab, release: str, start: str, cluster_id: str) -> None:
         lab.write(other)
         member.release = release
         member.start(member.own(lab[start]))
-        expect("cluster ID", lab.check(), cluster_id)
-        expect("healthy members", member.run(lab["upgrade:health"]).split().count("yes"), 3)
+        assert lab.check() == cluster_id
+        assert member.run(lab["upgrade:health"]).split().count("yes") == 3
 
 
 def cluster_versions(lab: Lab) -> set[int]:
-    return {int(find(r"^almadia_cluster_version (\d+)", lab.request(m.address, "/metrics"))) for m in lab.members}
+    return {int(find(r"^almadia_cluster_version (\d+)", lab.client(m).page("/metrics"))) for m in lab.members}
 
 
 def wait_for_raised_version(lab: Lab) -> None:

@@ -1,26 +1,24 @@
 """Follows docs/operating/disaster-recovery.md."""
 
-from lab import Lab, expect, find, scenario
-from machine import stop
-from page_backup import restore, start_with_archive, stop_archive, wait_for_archive
-from pages import Step
+from lib.manual import Step
+
+from .backups import restore, start_with_archive, stop_archive, wait_for_archive
+from .lab import Lab, find
+from .machine import stop
 
 
-@scenario
-def force_new_cluster(lab: Lab) -> None:
+def test_force_new_cluster(lab):
     old_id = lose_majority(lab)
     recover(lab, lab["disaster-recovery:force"], old_id)
 
 
-@scenario
-def force_from_survivor(lab: Lab) -> None:
+def test_force_from_survivor(lab):
     old_id = lose_majority(lab)
     survivor = lab.wait_for_log(lab.members[1], r"no quorum.*last_term=\d+ last_index=\d+ survivor=(\S+)\s")[1]
     recover(lab, lab["disaster-recovery:force-from"].replace("b@5c1f0e6d2a9b7733", survivor), old_id)
 
 
-@scenario
-def save_survivor(lab: Lab) -> None:
+def test_save_survivor(lab):
     old_id = lose_majority(lab)
     find("the snapshot may be incomplete", lab.admin.run(lab["disaster-recovery:save"]))
     lab.members[1].lose_disk()
@@ -29,8 +27,7 @@ def save_survivor(lab: Lab) -> None:
     restore(lab, lab["backup:restore"], lab.data, old_id)
 
 
-@scenario
-def from_continuous_backup(lab: Lab) -> None:
+def test_from_continuous_backup(lab):
     old_id = start_with_archive(lab, lab["continuous-backup:follow"])
     saved, revision = lab.data, lab.revision
     lab.write()
@@ -58,9 +55,9 @@ def recover(lab: Lab, force: Step, old_id: str) -> None:
     a, b, c = lab.members
     stop(b)
     b.start(force)
-    expect("the survivor's log", lab.wait_for_log(b, "forced a new cluster|has no quorum")[0], "forced a new cluster")
+    assert lab.wait_for_log(b, "forced a new cluster|has no quorum")[0] == "forced a new cluster"
     new_id = lab.check(b)
-    expect("the cluster ID is new", new_id != old_id, True)
+    assert new_id != old_id
     lab.admin.run(lab["disaster-recovery:list"])
 
     lab.admin.run(lab["disaster-recovery:add"])
@@ -69,10 +66,10 @@ def recover(lab: Lab, force: Step, old_id: str) -> None:
     printed = lab.admin.run(c.own(lab["disaster-recovery:add"]).replace("add a", "add c"))
     join, members = c.own(lab["disaster-recovery:join"]), r"--initial-cluster (\S+)"
     c.start(join.replace(find(members, join.commands), find(members, printed)))
-    expect("cluster ID", lab.check(), new_id)
+    assert lab.check() == new_id
 
     # The flag acts only once, so neither keeping nor removing it may split the cluster.
     for step in (force, b.own(lab["install:three-members"])):
         stop(b)
         b.start(step)
-        expect("cluster ID after a restart", lab.check(), new_id)
+        assert lab.check() == new_id

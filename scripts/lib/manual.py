@@ -6,12 +6,12 @@ import textwrap
 from collections.abc import Iterator
 from pathlib import Path
 
-from lib.outcome import fail
+from .outcome import fail
 
 ROOT = Path(__file__).resolve().parents[2]
 # Every other page of docs/operating is checked, so a new page is checked by default.
 UNCHECKED_PAGES = {
-    "doctor": "diagnosis; the doctor-* scenarios of scripts/failures run its commands",
+    "doctor": "diagnosis; the doctor-* scenarios of tests/failures run its commands",
     "failure-modes": "measurements",
     "kubernetes": "needs Kubernetes",
     "large-clusters": "scaling reads, mostly on Kubernetes",
@@ -49,11 +49,15 @@ class Step:
         return dataclasses.replace(self, commands=commands)
 
 
+def checked_pages(docs: Path) -> list[Path]:
+    operating = [page for page in sorted(docs.glob("operating/*.md")) if page.stem not in UNCHECKED_PAGES]
+    return [*operating, docs / "tutorial.md"]
+
+
 def read_steps(docs: Path) -> dict[str, Step]:
     """Returns the steps by PAGE:NAME. Fails if a code block of a checked page has no marker."""
     steps: dict[str, Step] = {}
-    checked = [page for page in sorted(docs.glob("operating/*.md")) if page.stem not in UNCHECKED_PAGES]
-    checked.append(docs / "tutorial.md")
+    checked = checked_pages(docs)
     for page in [*checked, docs / "install.md"]:
         for step in page_steps(page, require_markers=page in checked):
             # The other steps of install.md need the release files.
@@ -75,7 +79,7 @@ def page_steps(page: Path, require_markers: bool) -> Iterator[Step]:
                 fail(f"{location}: the step has no command")
             yield Step(f"{page.stem}:{block['value']}", location, commands.strip(), output)
         elif block["marker"] == "exempt":
-            for script in re.findall(r"scripts/[\w/.-]*\w", block["value"]):
+            for script in re.findall(r"(?:scripts|tests)/[\w/.-]*\w", block["value"]):
                 if not (ROOT / script).exists():
                     fail(f"{location}: the exemption names {script}, which does not exist")
         elif require_markers:

@@ -2,12 +2,11 @@
 
 import shutil
 
-from lab import Lab, expect, find, scenario
-from machine import stop
+from .lab import Lab, find
+from .machine import stop
 
 
-@scenario
-def replace(lab: Lab) -> None:
+def test_replace(lab):
     a, b, c = lab.members
     cluster_id = start(lab)
     c.lose_disk()
@@ -18,18 +17,17 @@ def replace(lab: Lab) -> None:
     lab.check(a, b)
     lab.admin.run(lab["membership:add-replacement"])
     c.start(lab["membership:start-replacement"])
-    expect("cluster ID", lab.check(), cluster_id)
-    expect("started members", lab.admin.run(lab["membership:list"]).split().count("started"), 3)
+    assert lab.check() == cluster_id
+    assert lab.admin.run(lab["membership:list"]).split().count("started") == 3
     c.run(lab["membership:health"])
 
 
-@scenario
-def add_and_remove(lab: Lab) -> None:
+def test_add_and_remove(lab):
     d = lab.add_machine("d", "10.0.0.4")
     cluster_id = start(lab)
     lab.admin.run(lab["membership:add"])
     d.start(lab["membership:start-added"])
-    expect("cluster ID", lab.check(*lab.members, d), cluster_id)
+    assert lab.check(*lab.members, d) == cluster_id
 
     lab.admin.run(lab["membership:remove"])
     d.wait_for_exit()
@@ -41,11 +39,10 @@ def add_and_remove(lab: Lab) -> None:
     lab.wait_for_log(d, "ready to serve client requests")
     find(r" learner +http://10.0.0.4:2380", lab.admin.run(lab["membership:list"]))
     lab.admin.run(lab["membership:promote"])
-    expect("cluster ID", lab.check(*lab.members, d), cluster_id)
+    assert lab.check(*lab.members, d) == cluster_id
 
 
-@scenario
-def move_one(lab: Lab) -> None:
+def test_move_one(lab):
     c = lab.members[2]
     cluster_id = start(lab)
     stop(c)
@@ -53,11 +50,10 @@ def move_one(lab: Lab) -> None:
     lab.admin.run(lab["membership:update"])
     c.move("10.0.0.9")
     c.start(lab["membership:start-moved"])
-    expect("cluster ID", lab.check(), cluster_id)
+    assert lab.check() == cluster_id
 
 
-@scenario
-def move_all(lab: Lab) -> None:
+def test_move_all(lab):
     cluster_id = start(lab)
     stop(*lab.members)
     for number, member in enumerate(lab.members, 1):
@@ -67,11 +63,10 @@ def move_all(lab: Lab) -> None:
     for member in lab.members:
         lab.wait_until_ready(member)
     lab.admin.run(lab["membership:update-all"])
-    expect("cluster ID", lab.check(), cluster_id)
+    assert lab.check() == cluster_id
 
 
-@scenario
-def self_managed(lab: Lab) -> None:
+def test_self_managed(lab):
     lab.members = [lab.add_machine(f"almadia-{ordinal}", f"10.0.0.1{ordinal}") for ordinal in range(3)]
     step = lab["membership:start-self-managed"]
     for member in lab.members:
@@ -79,7 +74,7 @@ def self_managed(lab: Lab) -> None:
     cluster_id = lab.check()
     lab.members[0].lose_disk()
     lab.members[0].start(step)
-    expect("cluster ID", lab.check(), cluster_id)
+    assert lab.check() == cluster_id
 
 
 def start(lab: Lab) -> str:

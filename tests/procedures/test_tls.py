@@ -3,12 +3,11 @@
 import socket
 import ssl
 
-from lab import Lab, expect, scenario
-from machine import DEADLINE_SECONDS, Machine, stop
+from .lab import Lab
+from .machine import DEADLINE_SECONDS, Machine, stop
 
 
-@scenario
-def rotation(lab: Lab) -> None:
+def test_rotation(lab):
     cluster_id = set_up(lab)
     for member in lab.members:
         issue(lab, member, "tls:renew", "pki")
@@ -33,11 +32,10 @@ def rotation(lab: Lab) -> None:
     stop(a)
     a.start(lab["tls:start"])
     lab.tls = client(lab, "new-pki/ca.crt", "new-pki/ann")
-    expect("cluster ID", lab.check(), cluster_id)
+    assert lab.check() == cluster_id
 
 
-@scenario
-def revocation(lab: Lab) -> None:
+def test_revocation(lab):
     cluster_id = set_up(lab)
     lab.admin.run("almadia cert client --dir pki --name bob --file bob")
     ann, bob = client(lab, "pki/ca.crt", "pki/ann"), client(lab, "pki/ca.crt", "pki/bob")
@@ -48,8 +46,8 @@ def revocation(lab: Lab) -> None:
     for member in lab.members:
         stop(member)
         member.start(member.own(start))
-        expect("cluster ID", lab.check(), cluster_id)
-    expect("a revoked certificate is accepted", any(accepted(lab, ann)), False)
+        assert lab.check() == cluster_id
+    assert not any(accepted(lab, ann)), "a revoked certificate is accepted"
 
     lab.admin.run(lab["tls:revoke"].replace("pki/ann.crt", "pki/ann.crt pki/bob.crt"))
     distribute(lab, "pki/ca.crl", "pki/ca.crl")
@@ -65,7 +63,7 @@ def set_up(lab: Lab) -> str:
     lab.start("tls:start")
     lab.admin.run(lab["tls:put"])
     lab.data["color"] = "red"
-    expect("a client without a certificate is accepted", any(accepted(lab, client(lab, "pki/ca.crt"))), False)
+    assert not any(accepted(lab, client(lab, "pki/ca.crt"))), "a client without a certificate is accepted"
     return lab.check()
 
 
@@ -74,7 +72,7 @@ def issue(lab: Lab, member: Machine, step: str, directory: str) -> None:
     for suffix in ("server.crt", "server.key", "peer.crt", "peer.key"):
         source, target = f"{directory}/{member.name}-{suffix}", f"pki/{member.name}-{suffix}"
         if (previous := member.home / target).exists():
-            expect(f"{source} is new", (lab.admin.home / source).read_text() != previous.read_text(), True)
+            assert (lab.admin.home / source).read_text() != previous.read_text()
         lab.admin.copy(source, member, target)
 
 
