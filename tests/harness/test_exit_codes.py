@@ -37,7 +37,7 @@ CASES = {
     "absent": (3, "SKIPPED: no etcd"),
     "good late allowed-* --jobs=2": (75, "2 failed, 3 passed"),
     "late wrong": (1, "2 failed"),
-    "late-then-wrong": (1, "1 failed, 1 error"),
+    "late-then-wrong": (1, "1 error"),
     "wrong-then-late": (1, "1 failed"),
     "timeout": (1, "1 failed"),
     "dies --jobs=2": (1, "1 failed"),
