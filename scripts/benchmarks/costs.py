@@ -7,11 +7,12 @@ from collections.abc import Iterator
 from follower import Follower
 from harness import Options, Row, note, running
 from load import compare
-from processes import almadia, cpu_seconds, peak_memory_mib
+from processes import almadia, cpu_seconds
 
 from lib.bucket import Bucket
 from lib.member import ALMADIA
 from lib.outcome import fail
+from lib.resources import peak_memory_mib
 
 
 def versus_baseline(title: str, workloads: list[str], options: Options) -> Iterator[Row]:

@@ -8,12 +8,13 @@ from follower import Follower, restored
 from gateway import put_all
 from harness import Options, Row, note, running
 from load import Load
-from processes import Finished, almadia, cpu_seconds, peak_memory_mib
+from processes import Finished, almadia, cpu_seconds
 
 from lib.bucket import Bucket
 from lib.client import encode, prefix_range
 from lib.member import Member
 from lib.outcome import fail
+from lib.resources import peak_memory_mib
 
 PREFIX = "/app/"
 # The load overwrites it now and then, so its changes are spread over the whole archive.

@@ -12,12 +12,13 @@ from collections.abc import Callable, Iterator
 from follower import Follower, restored
 from gateway import Connection, at_rate
 from harness import Options, Row, running
-from processes import cpu_seconds, peak_memory_mib
+from processes import cpu_seconds
 
 from lib.bucket import Bucket
 from lib.client import decode, encode, prefix_range
 from lib.member import Member
 from lib.outcome import fail, retryable
+from lib.resources import peak_memory_mib
 
 CONNECTIONS = 128
 PREFIX = "/writes/"

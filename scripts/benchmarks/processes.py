@@ -18,6 +18,7 @@ from lib.cluster import Cluster
 from lib.member import ALMADIA, Member
 from lib.outcome import fail
 from lib.process import environment
+from lib.resources import peak_memory_mib
 
 
 @dataclasses.dataclass(frozen=True)
@@ -84,10 +85,6 @@ def _stat_cpu_seconds(stat: str) -> float:
 
 def process_field(pid: int | None, file: str, label: str) -> int:
     return int(Path(f"/proc/{pid}/{file}").read_text().split(f"\n{label}:")[1].split()[0])
-
-
-def peak_memory_mib(pid: int | None) -> float:
-    return process_field(pid, "status", "VmHWM") / 1024
 
 
 def resident_mib(cluster: Cluster) -> float:

@@ -4,10 +4,11 @@ import concurrent.futures
 from collections.abc import Iterator
 
 from harness import Options, Row, running
-from processes import almadia, cpu_seconds, peak_memory_mib
+from processes import almadia, cpu_seconds
 
 from lib.cluster import Cluster
 from lib.outcome import fail
+from lib.resources import peak_memory_mib
 
 PREFIX = "almadia-bench-kubernetes/"
 COST_MAX = 1.05

@@ -2,7 +2,6 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 
@@ -10,6 +9,7 @@ from lib.cluster import Cluster
 from lib.member import Member, bootstrap
 from lib.outcome import wait_for
 from lib.process import run
+from lib.resources import shifted_clock
 from lib.tools import install
 from lib.witness import witness_state
 
@@ -46,10 +46,7 @@ def test_a597d03(almadia, sandbox, stack):
     unpack("a597d03", sandbox)
     expected = {file.name: file.read_text() for file in (sandbox / "expected").iterdir()}
     # The retained history expires after 30 days, so the members run on the day after it was written.
-    library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
-    clock = {"LD_PRELOAD": str(library), "FAKETIME": "@2027-01-03 00:00:00", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
-    # The library leaves files there when its process is killed.
-    run("mount", "-nt", "tmpfs", "tmpfs", "/dev/shm")
+    clock = shifted_clock("@2027-01-03 00:00:00")
 
     def member(name, port, *flags):
         stored = stack.enter_context(Member(almadia, "server", *flags, name=name, ports=(port, port + 1), env=clock))
