@@ -100,6 +100,9 @@ scaled() {
     echo $(($1 * percent / 100))
 }
 
+# amplification history|fill SEED...
+amplification() { pytest --suite tests/amplification/test_amplification.py -k "test_$1" "${@:2}"; }
+
 # simulate COUNT OPTION...: seeds come in rounds of 20, so repeating every nineteenth covers all kinds.
 simulate() { cargo sim --seconds 320 --jobs 2 --twice-every 19 --seeds "$@"; }
 
