@@ -4,9 +4,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::BenchArguments;
+use super::BenchCommand;
 use super::disturbance::{self, Disturbance};
-use super::engine::load::ArrivalDistribution;
 use super::engine::load::Load;
 use super::process::ResourceUsage;
 use super::report::{self, ClusterMemoryUsage, WorkloadReport};
@@ -27,14 +26,12 @@ const PRELOAD_CLIENTS: usize = 8;
 
 /// Runs all selected benchmarks.
 pub fn run(
-    arguments: &BenchArguments,
-    arrivals: ArrivalDistribution,
+    arguments: &BenchCommand,
     global: &GlobalOptions,
     login: &LoginArguments,
 ) -> Result<Report, CommandError> {
     let mut bench = BenchmarkRunner {
         arguments,
-        arrivals,
         targets: targets(arguments, global, login)?,
         foreground: Foreground::new()?,
         // Differs in each run, so that no run writes the values of an earlier one.
@@ -99,7 +96,7 @@ fn render(
 }
 
 fn targets(
-    arguments: &BenchArguments,
+    arguments: &BenchCommand,
     global: &GlobalOptions,
     login: &LoginArguments,
 ) -> Result<Vec<TargetCluster>, CommandError> {
@@ -121,8 +118,7 @@ fn targets(
 }
 
 struct BenchmarkRunner<'a> {
-    arguments: &'a BenchArguments,
-    arrivals: ArrivalDistribution,
+    arguments: &'a BenchCommand,
     /// One or two clusters.
     targets: Vec<TargetCluster>,
     foreground: Foreground,
@@ -223,7 +219,7 @@ impl BenchmarkRunner<'_> {
             spec: self.arguments.spec(shape.kind, shape.value_bytes),
             clients: shape.clients,
             rate: self.arguments.rate_of(shape),
-            arrivals: self.arrivals,
+            arrivals: self.arguments.arrivals,
             threads: usize::from(self.arguments.threads),
             warm_up: self.arguments.warm_up,
             duration: self.arguments.duration,

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::BenchArguments;
+use super::BenchCommand;
 use super::disturbance::Disturbance;
 use super::flags::WorkloadSelector;
 use super::target::MemberSelection;
@@ -25,9 +25,9 @@ pub struct BenchmarkCase {
     pub watchers: usize,
 }
 
-impl BenchArguments {
+impl BenchCommand {
     /// Returns every selected combination of workload and parameters.
-    pub fn shapes(&self) -> Result<Vec<BenchmarkCase>, CommandError> {
+    pub(crate) fn shapes(&self) -> Result<Vec<BenchmarkCase>, CommandError> {
         let mut shapes = Vec::new();
         for kind in self.kinds() {
             for value_bytes in self.value_sizes(kind) {
@@ -58,7 +58,7 @@ impl BenchArguments {
     }
 
     /// Returns the selected disturbances.
-    pub fn disturbances(&self) -> Vec<Disturbance> {
+    pub(crate) fn disturbances(&self) -> Vec<Disturbance> {
         let named = self.words.iter().filter_map(|word| match word {
             WorkloadSelector::Disturbance(disturbance) => Some(*disturbance),
             WorkloadSelector::Loads(_) => None,
@@ -67,7 +67,7 @@ impl BenchArguments {
     }
 
     /// Returns the client counts from the command line, or the defaults.
-    pub fn client_counts(&self, default: &[usize]) -> Vec<usize> {
+    pub(crate) fn client_counts(&self, default: &[usize]) -> Vec<usize> {
         match &self.clients[..] {
             [] => default.to_vec(),
             given => given.iter().map(|clients| *clients as usize).collect(),
@@ -75,7 +75,7 @@ impl BenchArguments {
     }
 
     /// Returns the number of connections for `clients` clients.
-    pub fn connections_of(&self, clients: usize) -> usize {
+    pub(crate) fn connections_of(&self, clients: usize) -> usize {
         connections(self.connections, clients)
     }
 
@@ -89,17 +89,17 @@ impl BenchArguments {
     }
 
     /// Returns the number of connections for `watchers` watchers.
-    pub fn watch_connections_of(&self, watchers: usize) -> usize {
+    pub(crate) fn watch_connections_of(&self, watchers: usize) -> usize {
         connections(self.single.watch_connections, watchers)
     }
 
     /// Returns the calls per second, or `None` for closed-loop load.
-    pub fn rate_of(&self, shape: BenchmarkCase) -> Option<f64> {
+    pub(crate) fn rate_of(&self, shape: BenchmarkCase) -> Option<f64> {
         self.rate.or(shape.kind.rate_default(shape.watchers))
     }
 
     /// Builds the workload specification.
-    pub fn spec(&self, kind: WorkloadKind, value_bytes: usize) -> WorkloadSpec {
+    pub(crate) fn spec(&self, kind: WorkloadKind, value_bytes: usize) -> WorkloadSpec {
         let values = match self.single.compressible {
             true => ValueSource::compressible(value_bytes),
             false => ValueSource::Random,
@@ -114,7 +114,7 @@ impl BenchArguments {
     }
 
     /// Returns the options for the watchers that run alongside the workload.
-    pub fn watching(&self, shape: BenchmarkCase) -> WatchOptions {
+    pub(crate) fn watching(&self, shape: BenchmarkCase) -> WatchOptions {
         let is_kube = shape.kind == WorkloadKind::Kube;
         WatchOptions {
             watchers: shape.watchers,
@@ -129,7 +129,7 @@ impl BenchArguments {
     }
 
     /// Returns the name shown in tables.
-    pub fn name_of(&self, shape: BenchmarkCase) -> String {
+    pub(crate) fn name_of(&self, shape: BenchmarkCase) -> String {
         let name = shape.kind.name();
         match (shape.kind, self.rate_of(shape)) {
             (WorkloadKind::Watch, Some(rate)) => format!(
@@ -203,11 +203,11 @@ mod tests {
     use super::*;
     use clap::{Args, FromArgMatches};
 
-    fn arguments(words: &[&str]) -> BenchArguments {
-        let command = BenchArguments::augment_args(clap::Command::new("bench"));
+    fn arguments(words: &[&str]) -> BenchCommand {
+        let command = BenchCommand::augment_args(clap::Command::new("bench"));
         let words = ["bench"].iter().chain(words);
         let matches = command.try_get_matches_from(words).expect("a valid command line");
-        BenchArguments::from_arg_matches(&matches).expect("a valid command line")
+        BenchCommand::from_arg_matches(&matches).expect("a valid command line")
     }
 
     fn names(words: &[&str]) -> Vec<String> {

@@ -1,17 +1,16 @@
 //! Defines and dispatches the commands that connect to a cluster.
 
-use std::process::ExitCode;
-
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
 use almadia_client::global::{GlobalOptions, Output};
-use almadia_client::login::{Login, LoginArguments, LoginSource};
+use almadia_client::internal::{MigrateArguments, migrate};
+use almadia_client::login::LoginSource;
 use almadia_client::output::Report;
 use almadia_client::{
-    alarm, auth, check, compact, defrag, del, downgrade, elect, endpoint, fault, finish, get, hashkv, health,
-    lease, lock, log, make_mirror, member, members, migrate, move_leader, put, role, snapshot, status, txn,
-    user, version, watch,
+    alarm, auth, check, compact, defrag, del, doctor, downgrade, du, elect, endpoint, fault, get, hashkv,
+    health, lease, lock, log, make_mirror, member, members, move_leader, put, quota, retention, role,
+    snapshot, status, top, txn, user, version, watch,
 };
 use almadia_testbed::verify;
 
@@ -62,7 +61,7 @@ pub enum ClientCommand {
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Migrate the data of etcd or of kine (k3s), preserving its revisions.
-    Migrate(migrate::MigrateArguments),
+    Migrate(MigrateArguments),
     /// Continuously mirror keys to another cluster.
     MakeMirror(make_mirror::MakeMirrorArguments),
     /// Run etcd's downgrade procedure (for compatibility; Almadia does not need it).
@@ -88,95 +87,84 @@ pub enum ClientCommand {
     /// Inject faults: isolate, reconnect or kill members.
     #[command(subcommand)]
     Fault(fault::FaultCommand),
+    /// Show keys, live bytes and history bytes by prefix.
+    Du(du::DuArguments),
+    /// Show the busiest prefixes, keys and clients.
+    Top(top::TopArguments),
+    /// Manage the quotas and priorities of prefixes.
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
+    /// Manage the history that is kept for undo after a compaction.
+    #[command(subcommand)]
+    Retention(retention::RetentionCommand),
+    /// Explain what is wrong with the cluster, and what to do next.
+    Doctor(doctor::DoctorArguments),
 }
 
-/// Runs a command. If it fails, prints the reason in one line on standard error.
-pub fn run(command: &ClientCommand, global: &GlobalOptions, login: &LoginArguments) -> ExitCode {
-    run_as(command, global, || Login::new(login))
-}
-
-/// Runs a command as the user that `login` returns, which may prompt for a password.
-pub fn run_as(
+/// Runs a command as the user that `login` returns, which may prompt for a password. Returns the exit code.
+pub fn run(
     command: &ClientCommand,
-    global: &GlobalOptions,
-    login: impl FnOnce() -> Result<Option<Login>, CommandError>,
-) -> ExitCode {
-    run_boxed(command, global, Box::new(login))
-}
-
-/// Runs `migrate --verify`, which [`ClientCommand`] cannot express, and returns its exit code.
-pub fn verify_migration(
-    arguments: &migrate::MigrateArguments,
     global: &GlobalOptions,
     login: LoginSource<'_>,
 ) -> Result<u8, CommandError> {
     Foreground::new()?.block_on(async {
-        let (output, cluster) = (global.print_as()?, Cluster::new(global)?.with_login(login()?));
-        let report = migrate::verify::run(arguments, &cluster, global).await?;
+        let output = global.print_as()?;
+        let report = execute(command, global, output, login).await?;
         report.print(output).map(|()| report.exit_code)
     })
-}
-
-fn run_boxed(command: &ClientCommand, global: &GlobalOptions, login: LoginSource<'_>) -> ExitCode {
-    finish(Foreground::new().and_then(|foreground| foreground.block_on(execute(command, global, login))))
-}
-
-/// Runs an offline command, ignoring endpoints and users in the environment. Returns `None` for other commands.
-fn run_locally(command: &ClientCommand, output: Output) -> Option<Result<Report, CommandError>> {
-    use almadia_client::snapshot::{SnapshotCommand, restore, status};
-    match command {
-        ClientCommand::Version => Some(Ok(version::run())),
-        ClientCommand::Snapshot(SnapshotCommand::Status(arguments)) => {
-            Some(status::run_as(arguments, output))
-        }
-        ClientCommand::Snapshot(SnapshotCommand::Restore(arguments)) => Some(restore::run(arguments)),
-        _ => None,
-    }
 }
 
 async fn execute(
     command: &ClientCommand,
     global: &GlobalOptions,
+    output: Output,
     login: LoginSource<'_>,
-) -> Result<u8, CommandError> {
-    let output = global.print_as()?;
-    if let Some(report) = run_locally(command, output).transpose()? {
-        return report.print(output).map(|()| report.exit_code);
+) -> Result<Report, CommandError> {
+    use snapshot::SnapshotCommand::{Restore, Status};
+    // Offline commands never call this, so they ignore the endpoints and users in the environment.
+    let connect = || Ok::<_, CommandError>(Cluster::new(global)?.with_login(login()?));
+    match command {
+        ClientCommand::Put(arguments) => put::run(arguments, &connect()?).await,
+        ClientCommand::Get(arguments) => get::run(arguments, output, &connect()?).await,
+        ClientCommand::Del(arguments) => del::run(arguments, &connect()?).await,
+        ClientCommand::Txn(arguments) => txn::run(arguments, &connect()?).await,
+        ClientCommand::Compact(arguments) => compact::run(arguments, &connect()?).await,
+        ClientCommand::Watch(arguments) => watch::run(arguments, output, &connect()?).await,
+        ClientCommand::Lease(command) => lease::run(command, output, &connect()?).await,
+        ClientCommand::Lock(arguments) => lock::run(arguments, output, &connect()?).await,
+        ClientCommand::Elect(arguments) => elect::run(arguments, output, &connect()?).await,
+        ClientCommand::Status(arguments) => status::run(arguments, &connect()?).await,
+        ClientCommand::Health(arguments) => health::run_as(arguments, output, &connect()?).await,
+        ClientCommand::Endpoint(arguments) => endpoint::run(arguments, output, &connect()?).await,
+        ClientCommand::Members(arguments) => members::run(arguments, &connect()?).await,
+        ClientCommand::Member(command) => member::run(command, &connect()?).await,
+        ClientCommand::MoveLeader(arguments) => move_leader::run(arguments, &connect()?).await,
+        ClientCommand::Alarm(command) => alarm::run(command, &connect()?).await,
+        ClientCommand::Defrag(arguments) => defrag::run(arguments, &connect()?).await,
+        ClientCommand::Hashkv(arguments) => hashkv::run(arguments, output, &connect()?).await,
+        ClientCommand::Snapshot(Status(arguments)) => snapshot::status::run_as(arguments, output),
+        ClientCommand::Snapshot(Restore(arguments)) => snapshot::restore::run(arguments),
+        ClientCommand::Snapshot(command) => snapshot::run(command, &connect()?).await,
+        ClientCommand::Migrate(arguments) => migrate(arguments, &connect()?, global).await,
+        ClientCommand::MakeMirror(arguments) => {
+            make_mirror::run(arguments, output, &connect()?, global).await
+        }
+        ClientCommand::Downgrade(command) => downgrade::run(command, &connect()?).await,
+        ClientCommand::User(command) => user::run(command, &connect()?).await,
+        ClientCommand::Role(command) => role::run(command, &connect()?).await,
+        ClientCommand::Auth(command) => auth::run(command, &connect()?).await,
+        ClientCommand::Log(arguments) => log::run(arguments, &connect()?).await,
+        ClientCommand::Check(arguments) => check::run(arguments, output, &connect()?).await,
+        ClientCommand::Verify(arguments) => verify::run(arguments, output, &connect()?).await,
+        ClientCommand::Version => Ok(version::run()),
+        ClientCommand::Fault(command) => fault::run(command, &connect()?).await,
+        ClientCommand::Du(arguments) => match &arguments.from {
+            Some(from) => almadia_undo::snapshot_usage(arguments, from).await,
+            None => du::run(arguments, &connect()?).await,
+        },
+        ClientCommand::Top(arguments) => top::run(arguments, output, &connect()?).await,
+        ClientCommand::Quota(command) => quota::run(command, &connect()?).await,
+        ClientCommand::Retention(command) => retention::run(command, &connect()?).await,
+        ClientCommand::Doctor(arguments) => doctor::run(arguments, connect).await,
     }
-    let cluster = Cluster::new(global)?.with_login(login()?);
-    let cluster = &cluster;
-    let report = match command {
-        ClientCommand::Put(arguments) => put::run(arguments, cluster).await?,
-        ClientCommand::Get(arguments) => get::run(arguments, output, cluster).await?,
-        ClientCommand::Del(arguments) => del::run(arguments, cluster).await?,
-        ClientCommand::Txn(arguments) => txn::run(arguments, cluster).await?,
-        ClientCommand::Compact(arguments) => compact::run(arguments, cluster).await?,
-        ClientCommand::Watch(arguments) => watch::run(arguments, output, cluster).await?,
-        ClientCommand::Lease(command) => lease::run(command, output, cluster).await?,
-        ClientCommand::Lock(arguments) => lock::run(arguments, output, cluster).await?,
-        ClientCommand::Elect(arguments) => elect::run(arguments, output, cluster).await?,
-        ClientCommand::Status(arguments) => status::run(arguments, cluster).await?,
-        ClientCommand::Health(arguments) => health::run_as(arguments, output, cluster).await?,
-        ClientCommand::Endpoint(arguments) => endpoint::run(arguments, output, cluster).await?,
-        ClientCommand::Members(arguments) => members::run(arguments, cluster).await?,
-        ClientCommand::Member(command) => member::run(command, cluster).await?,
-        ClientCommand::MoveLeader(arguments) => move_leader::run(arguments, cluster).await?,
-        ClientCommand::Alarm(command) => alarm::run(command, cluster).await?,
-        ClientCommand::Defrag(arguments) => defrag::run(arguments, cluster).await?,
-        ClientCommand::Hashkv(arguments) => hashkv::run(arguments, output, cluster).await?,
-        ClientCommand::Snapshot(command) => snapshot::run(command, cluster).await?,
-        ClientCommand::Migrate(arguments) => migrate::run(arguments, cluster, global).await?,
-        ClientCommand::MakeMirror(arguments) => make_mirror::run(arguments, output, cluster, global).await?,
-        ClientCommand::Downgrade(command) => downgrade::run(command, cluster).await?,
-        ClientCommand::User(command) => user::run(command, cluster).await?,
-        ClientCommand::Role(command) => role::run(command, cluster).await?,
-        ClientCommand::Auth(command) => auth::run(command, cluster).await?,
-        ClientCommand::Log(arguments) => log::run(arguments, cluster).await?,
-        ClientCommand::Check(arguments) => check::run(arguments, output, cluster).await?,
-        ClientCommand::Verify(arguments) => verify::run(arguments, output, cluster).await?,
-        ClientCommand::Version => version::run(),
-        ClientCommand::Fault(command) => fault::run(command, cluster).await?,
-    };
-    report.print(output)?;
-    Ok(report.exit_code)
 }

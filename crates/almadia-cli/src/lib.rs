@@ -4,6 +4,8 @@
 //! optimized for size, and not with the server's costlier settings.
 
 mod commands;
-pub mod usage_commands;
+#[doc(hidden)]
+pub mod internal;
+mod released;
 
-pub use commands::{ClientCommand, run, run_as, verify_migration};
+pub use released::{ClientCommand, run, run_as, usage_commands, verify_migration};

@@ -21,6 +21,8 @@ use super::login::Connection;
 use super::output::{Report, table};
 use super::{alarm, diagnosis, members, status_cluster};
 
+pub use crate::released::health::run;
+
 /// The key that the health check reads. It need not exist.
 const KEY: &str = "health";
 
@@ -42,11 +44,6 @@ pub struct HealthArguments {
     /// The members.
     #[command(flatten)]
     pub each: FanOutArguments,
-}
-
-/// Runs the command.
-pub async fn run(arguments: &HealthArguments, cluster: &Cluster) -> Result<Report, CommandError> {
-    run_as(arguments, Output::Text, cluster).await
 }
 
 /// Runs the command with an output format. etcdctl's simple format prints unhealthy endpoints to standard error.

@@ -37,6 +37,8 @@ pub mod get_stream;
 pub mod global;
 pub mod hashkv;
 pub mod health;
+#[doc(hidden)]
+pub mod internal;
 pub mod interrupt;
 pub mod key_range;
 pub mod lease;
@@ -88,7 +90,7 @@ use self::dialect::Dialect;
 use self::error::CommandError;
 
 #[doc(hidden)]
-pub use self::parse as read;
+pub use released::read;
 
 /// Converts an outcome to an exit code; prints an error in one line on standard error.
 pub fn finish(outcome: Result<u8, CommandError>) -> ExitCode {

@@ -9,6 +9,7 @@ mod directories;
 mod memory;
 mod open_files;
 mod real;
+mod released;
 mod split;
 
 use std::fmt::Debug;
@@ -21,7 +22,7 @@ pub use real::RealDisk;
 pub use split::SplitDisk;
 
 #[doc(hidden)]
-pub use self::PowerLossMode as Loss;
+pub use released::Loss;
 
 /// A disk error, with the failed action, the file and the cause.
 #[derive(Debug, thiserror::Error)]

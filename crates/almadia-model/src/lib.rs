@@ -5,6 +5,7 @@
 //! that a revision is readable.
 
 mod operation;
+mod released;
 
 pub use operation::{Effect, ModelResponse};
 
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
 
 #[doc(hidden)]
-pub use self::ModelResponse as Answer;
+pub use released::Answer;
 
 /// One version of a key, or a tombstone. The fields match etcd's `mvccpb.KeyValue`.
 #[allow(missing_docs, reason = "they are etcd's")]

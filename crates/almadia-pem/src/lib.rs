@@ -4,6 +4,7 @@
 //! a revoked client connect. Text outside blocks is ignored. Errors contain only a line number and a fixed label, never
 //! file contents, which may be a private key.
 
+mod released;
 mod text;
 
 use base64::Engine as _;
@@ -12,7 +13,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use std::fmt;
 
 #[doc(hidden)]
-pub use self::PemBlock as Part;
+pub use released::Part;
 
 /// A decoder that accepts missing padding and nonzero trailing bits, for compatibility with Go and OpenSSL.
 const BASE64: GeneralPurpose = GeneralPurpose::new(

@@ -5,6 +5,7 @@
 pub mod client;
 pub mod demo;
 pub mod local;
+mod released;
 pub mod remote;
 pub mod verify;
 pub mod writers;

@@ -77,7 +77,7 @@ fn visible_part(command: &Command) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::ClientCommand;
+    use almadia_cli::internal::ClientCommand;
     use almadia_client::global::GlobalOptions;
     use clap::Parser;
 

@@ -1,6 +1,5 @@
 //! Provides the server configuration and the client commands of the `almadia` binary.
 
-pub mod commands;
 pub mod completions;
 #[cfg(test)]
 mod reference_page;
@@ -10,4 +9,4 @@ pub mod server;
 pub mod usage;
 
 #[doc(hidden)]
-pub use released::{bench, cert, demo, read};
+pub use released::{bench, cert, commands, demo, read};

@@ -12,13 +12,13 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
-use almadia::{commands, completions, renew_secrets, server, usage};
-use almadia_cli::usage_commands;
+use almadia::{completions, renew_secrets, server, usage};
+use almadia_cli::internal as commands;
 use almadia_client::command_line::{self, Dialect};
-use almadia_client::{cert, error, etcdutl, global, login, migrate};
+use almadia_client::{cert, error, etcdutl, global, login};
 use almadia_testbed::demo;
 use almadia_witness_stores::command as witness;
-use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 /// Replaces the default allocator, whose locking and delayed release of memory slow down small-value workloads.
 #[global_allocator]
@@ -46,7 +46,6 @@ Examples:
   almadia put color red && almadia get color
   almadia status --cluster --endpoints almadia-0.almadia-peers:2379"
 )]
-#[command(mut_subcommands = with_verify_flag)]
 struct AlmadiaCli {
     #[command(flatten)]
     global: global::GlobalOptions,
@@ -99,8 +98,6 @@ Examples:
     Demo(demo::DemoArguments),
     #[command(flatten)]
     Client(commands::ClientCommand),
-    #[command(flatten)]
-    Usage(usage_commands::UsageCommand),
     /// Manage backups in a directory or an S3 bucket.
     Backup(almadia_backup::BackupArguments),
     /// Show the changes to keys, with their time and author.
@@ -136,22 +133,18 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let outcome = if etcdutl::is_called_etcdutl() {
-        parse(EtcdutlCli::command(), arguments)
-            .map(|(program, _)| almadia_client::finish(run_etcdutl(&program)))
+        parse(EtcdutlCli::command(), arguments).map(|program| almadia_client::finish(run_etcdutl(&program)))
     } else {
         parse(
             command_groups::with_grouped_help(AlmadiaCli::command()),
             arguments,
         )
-        .map(|(program, matches)| run(program, &matches))
+        .map(run)
     };
     outcome.unwrap_or_else(|error| usage::complain(&error))
 }
 
-fn parse<P: Parser>(
-    command: clap::Command,
-    mut arguments: Vec<OsString>,
-) -> Result<(P, ArgMatches), clap::Error> {
+fn parse<P: Parser>(command: clap::Command, mut arguments: Vec<OsString>) -> Result<P, clap::Error> {
     let dialect = Dialect::of_program();
     let parser = command_line::lenient(command, dialect);
     match command_line::normalize(&parser, arguments.get(1..).unwrap_or_default(), dialect) {
@@ -160,14 +153,7 @@ fn parse<P: Parser>(
         _ => arguments = server::with_two_dashes(arguments),
     }
     let matches = usage::flowing(parser).try_get_matches_from(arguments)?;
-    Ok((P::from_arg_matches(&matches)?, matches))
-}
-
-fn with_verify_flag(command: clap::Command) -> clap::Command {
-    match command.get_name() {
-        "migrate" => command.arg(migrate::verify::flag()),
-        _ => command,
-    }
+    P::from_arg_matches(&matches)
 }
 
 fn run_etcdutl(program: &EtcdutlCli) -> Result<u8, error::CommandError> {
@@ -176,7 +162,7 @@ fn run_etcdutl(program: &EtcdutlCli) -> Result<u8, error::CommandError> {
     report.print(output).map(|()| report.exit_code)
 }
 
-fn run(program: AlmadiaCli, matches: &ArgMatches) -> ExitCode {
+fn run(program: AlmadiaCli) -> ExitCode {
     let token = program.auth_jwt_token.as_deref();
     let log_in = || match token.filter(|token| !token.is_empty()) {
         Some(token) => login::Login::with_token(token).map(Some),
@@ -188,20 +174,8 @@ fn run(program: AlmadiaCli, matches: &ArgMatches) -> ExitCode {
             server::run(flags)
         }
         Command::Demo(arguments) => demo::run_with(&arguments, program.global.output),
-        Command::Client(commands::ClientCommand::Migrate(arguments))
-            if matches
-                .subcommand_matches("migrate")
-                .is_some_and(migrate::verify::is_requested) =>
-        {
-            almadia_client::finish(almadia_cli::verify_migration(
-                &arguments,
-                &program.global,
-                Box::new(log_in),
-            ))
-        }
-        Command::Client(command) => commands::run_as(&command, &program.global, log_in),
-        Command::Usage(command) => {
-            almadia_client::finish(usage_commands::run(&command, &program.global, Box::new(log_in)))
+        Command::Client(command) => {
+            almadia_client::finish(commands::run(&command, &program.global, Box::new(log_in)))
         }
         Command::History(arguments) => almadia_undo::run_history(&arguments, &program.global, log_in),
         Command::Undo(arguments) => almadia_undo::run_undo(&arguments, &program.global, log_in),

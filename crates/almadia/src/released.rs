@@ -1,10 +1,11 @@
-//! Names of earlier releases, kept for programs written against them.
+//! Adapts the items of earlier releases to the current ones.
 
 pub use almadia_bench as bench;
 pub use almadia_client::{cert, parse as read};
 
-/// Former paths of the helpers for client commands.
+/// Former paths of the client commands and their helpers.
 pub mod commands {
+    pub use almadia_cli::{ClientCommand, run, run_as};
     pub use almadia_client::fan_out as each;
     pub use almadia_client::*;
     pub use almadia_testbed::verify;
@@ -90,6 +91,74 @@ pub mod demo {
 
 #[cfg(test)]
 mod tests {
+    use almadia_cli::internal::ClientCommand as CurrentCommand;
+    use almadia_cli::usage_commands::{self, UsageCommand};
+    use almadia_client::global::GlobalOptions;
+    use almadia_client::login::LoginArguments;
+    use almadia_client::migrate::{MigrateArguments, verify};
+    use clap::{Args, Command, Parser, Subcommand};
+    use std::process::ExitCode;
+
+    use super::commands::ClientCommand;
+
+    #[derive(Parser)]
+    struct TestCli<C: Subcommand> {
+        #[command(flatten)]
+        global: GlobalOptions,
+        #[command(subcommand)]
+        command: C,
+    }
+
+    fn parse<C: Subcommand>(line: &str) -> TestCli<C> {
+        TestCli::try_parse_from(["almadia"].into_iter().chain(line.split(' '))).unwrap()
+    }
+
+    #[test]
+    fn released_commands_convert_to_current_ones() {
+        let check = |line, converted: CurrentCommand| {
+            assert_eq!(
+                format!("{converted:?}"),
+                format!("{:?}", parse::<CurrentCommand>(line).command)
+            );
+        };
+        for line in [
+            "put a b",
+            "compaction 3",
+            "migrate --from a:1 --cut-over --from-cacert b --from-cert c --from-key d",
+        ] {
+            check(line, parse::<ClientCommand>(line).command.into());
+        }
+        for line in ["du a", "top --once", "doctor"] {
+            check(line, (&parse::<UsageCommand>(line).command).into());
+        }
+    }
+
+    #[test]
+    fn released_entry_points_return_the_outcome() {
+        let TestCli { global, command } = parse("snapshot status absent.db");
+        assert_eq!(
+            almadia_cli::run(&command, &global, &LoginArguments::default()),
+            ExitCode::FAILURE
+        );
+        let TestCli { global, command } = parse("doctor --from absent.json");
+        let error = usage_commands::run(&command, &global, Box::new(|| Ok(None))).unwrap_err();
+        assert!(error.to_string().contains("cannot read the bundle"), "{error}");
+    }
+
+    #[test]
+    fn released_verify_flag_extends_released_arguments() {
+        let is_requested = |line: &str| {
+            let command = MigrateArguments::augment_args(Command::new("migrate")).arg(verify::flag());
+            command
+                .try_get_matches_from(line.split(' '))
+                .ok()
+                .map(|matches| verify::is_requested(&matches))
+        };
+        assert_eq!(is_requested("migrate --from a:1"), Some(false));
+        assert_eq!(is_requested("migrate --from a:1 --verify"), Some(true));
+        assert_eq!(is_requested("migrate --from a:1 --verify --cut-over"), None);
+    }
+
     #[test]
     fn released_paths_still_compile() {
         use crate::commands::{ClientCommand, each, finish, meaning::Meaning, usage};
@@ -100,5 +169,10 @@ mod tests {
         let _: Option<(Types, Journal, BenchArguments, CertCommand)> = None;
         let _ = (finish, usage::flowing, each::somebody::<()>);
         let _ = (watching::describe, duration);
+        let _ = (
+            crate::bench::engine::load::run,
+            crate::bench::engine::subscription::run,
+        );
+        let _ = (crate::bench::run, crate::demo::run, crate::server::load);
     }
 }

@@ -14,6 +14,8 @@ use super::socket::{Socket, SocketError, wait};
 use crate::workload::values::SplitMix64;
 use almadia_client::global::Address;
 
+pub use crate::released::load::run;
+
 #[doc(hidden)]
 pub use self::ResponseClass as Verdict;
 
@@ -141,12 +143,7 @@ pub(crate) enum ArrivalDistribution {
     Poisson,
 }
 
-/// Runs `plan` on this thread.
-pub fn run(plan: &Plan, workload: &mut dyn Workload) -> Load {
-    run_as(None, plan, workload)
-}
-
-/// Like [`run`], with an auth token in every call.
+/// Runs `plan` on this thread, with the auth token in every call.
 pub(crate) fn run_as(token: Option<&str>, plan: &Plan, workload: &mut dyn Workload) -> Load {
     LoadRunner::new(token, plan, workload).run()
 }

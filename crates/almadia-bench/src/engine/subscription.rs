@@ -11,6 +11,8 @@ use super::method::Method;
 use super::socket::{Socket, SocketError, wait};
 use almadia_client::global::Address;
 
+pub use crate::released::subscription::run;
+
 /// Maximum sleep, which bounds how late `is_over` is checked.
 const SLEEP_MAX: Duration = Duration::from_millis(20);
 
@@ -27,11 +29,6 @@ pub trait Subscriber {
 }
 
 /// Opens `streams` streams of `method`, round-robin across `connections`, and reads them until the subscriber stops.
-pub fn run(connections: &[Address], streams: usize, method: Method, subscriber: &mut dyn Subscriber) {
-    run_as(None, connections, streams, method, subscriber);
-}
-
-/// Like [`run`], with an auth token on every stream.
 pub(crate) fn run_as(
     token: Option<&str>,
     connections: &[Address],

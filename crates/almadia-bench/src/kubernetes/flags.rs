@@ -7,7 +7,7 @@ use clap::value_parser;
 
 use crate::VALUE_BYTES_MAX;
 
-/// Simulate the API servers of a Kubernetes cluster, and check that their watches miss no event.
+/// The arguments of `almadia bench kubernetes`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Every 100 nodes cause 13 guarded writes per second: 10 for node leases, 1.5 for pods and 1.5 for events. Requests go to

@@ -2,6 +2,7 @@
 //!
 //! The command is stateless, and resumes from the target's revision. See `docs/internals/migration.md` for the design.
 
+pub(crate) mod command;
 mod comparison;
 mod copy;
 mod cut_over;
@@ -11,7 +12,8 @@ mod source;
 mod target;
 pub mod verify;
 
-use std::path::PathBuf;
+pub use crate::released::migrate::{MigrateArguments, run};
+
 use std::time::Duration;
 
 use almadia_proto::etcdserverpb::kv_client::KvClient;
@@ -25,7 +27,6 @@ use self::source::MigrationSource;
 use self::target::MigrationTarget;
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
-use crate::global::GlobalOptions;
 use crate::interrupt::Interrupt;
 use crate::output::{Report, tell};
 
@@ -38,43 +39,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The lowest key, which as a range end means unbounded.
 const UNBOUNDED: Bytes = Bytes::from_static(b"\0");
-
-/// The arguments of `almadia migrate`.
-#[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "\
-Copies the keys with their revisions and history, and all leases, users and roles, into the empty cluster at
---endpoints, then follows etcd's changes. The new cluster rejects other writes until the cut-over. You can stop the
-command at any time and run it again to resume. --user applies to both clusters and needs the root role. TMPDIR must
-have enough free space for a snapshot of etcd.
-
---from may also name kine, the SQL datastore of k3s, which is detected automatically. The command then copies the
-current keys with their revisions and TTLs, and exits. kine cannot block writes, so stop its clients before --cut-over.
-
-To go back to etcd, run 'almadia snapshot save --format etcd FILE', or without a server 'almadia backup restore
-DATA-DIR --etcd-snapshot FILE', and then 'etcdutl snapshot restore FILE'.
-
-Examples:
-  almadia migrate --from etcd-0:2379,etcd-1:2379 --endpoints almadia:2379
-  almadia migrate --from etcd-0:2379,etcd-1:2379 --endpoints almadia:2379 --verify
-  almadia migrate --from etcd-0:2379,etcd-1:2379 --endpoints almadia:2379 --cut-over
-  almadia migrate --from unix:///run/kine.sock --endpoints almadia:2379 --cut-over")]
-pub struct MigrateArguments {
-    /// Client URLs of the etcd cluster, or the URL of kine, to migrate from.
-    #[arg(long, value_name = "URL,…", value_delimiter = ',', required = true)]
-    pub from: Vec<String>,
-    /// Finish the migration: compare all keys, block writes to etcd, and enable writes on the new cluster.
-    #[arg(long)]
-    pub cut_over: bool,
-    /// CA bundle for verifying etcd [default: --cacert].
-    #[arg(long, value_name = "FILE")]
-    pub from_cacert: Option<PathBuf>,
-    /// Client certificate for etcd [default: --cert].
-    #[arg(long, value_name = "FILE", requires = "from_key")]
-    pub from_cert: Option<PathBuf>,
-    /// Private key of --from-cert [default: --key].
-    #[arg(long, value_name = "FILE", requires = "from_cert")]
-    pub from_key: Option<PathBuf>,
-}
 
 /// Why an attempt has ended without a cut-over.
 enum MigrationError {
@@ -90,35 +54,6 @@ impl From<CommandError> for MigrationError {
     }
 }
 
-/// Runs the command.
-pub async fn run(
-    arguments: &MigrateArguments,
-    cluster: &Cluster,
-    global: &GlobalOptions,
-) -> Result<Report, CommandError> {
-    let source = source_cluster(arguments, global)?;
-    match kine::is_kine(&source).await.map_err(unreachable_source)? {
-        true => kine::run(&source, cluster, arguments.cut_over).await,
-        false => {
-            from_etcd(
-                arguments,
-                MigrationSource::connect(source, cluster).await?,
-                cluster,
-            )
-            .await
-        }
-    }
-}
-
-/// Creates an unauthenticated client for `--from`.
-fn source_cluster(arguments: &MigrateArguments, global: &GlobalOptions) -> Result<Cluster, CommandError> {
-    let mut tls = global.tls.clone();
-    tls.cacert = arguments.from_cacert.clone().or(tls.cacert);
-    tls.cert = arguments.from_cert.clone().or(tls.cert);
-    tls.key = arguments.from_key.clone().or(tls.key);
-    Cluster::new(&GlobalOptions::of(arguments.from.clone(), global.timeout, tls))
-}
-
 /// Rewrites the error for the source, because the default advice refers to the target's flags.
 fn unreachable_source(error: CommandError) -> CommandError {
     match error {
@@ -131,14 +66,11 @@ fn unreachable_source(error: CommandError) -> CommandError {
 }
 
 async fn from_etcd(
-    arguments: &MigrateArguments,
+    cuts_over: bool,
     source: MigrationSource,
     cluster: &Cluster,
 ) -> Result<Report, CommandError> {
-    if arguments.cut_over
-        && source.is_unused().await?
-        && current_header(cluster).await?.cluster_id != source.id()
-    {
+    if cuts_over && source.is_unused().await? && current_header(cluster).await?.cluster_id != source.id() {
         return Err(CommandError::failed(
             "the cluster at --from is empty: it has never had a key, and has no leases or users; nothing was \
              changed. Check --from, and that etcd was started with the right --data-dir",
@@ -157,13 +89,13 @@ async fn from_etcd(
     if target.is_finished() {
         return finished(&target, None).await;
     }
-    let migrated = resume(arguments, &source, &mut target, alarms).await;
+    let migrated = resume(cuts_over, &source, &mut target, alarms).await;
     migrated.inspect_err(|error| target.explain_reopening(error))
 }
 
 /// Clears the `alarms` of earlier importers, and repeats attempts until one cuts over, fails or is interrupted.
 async fn resume(
-    arguments: &MigrateArguments,
+    cuts_over: bool,
     source: &MigrationSource,
     target: &mut MigrationTarget,
     alarms: Vec<Alarm>,
@@ -183,7 +115,7 @@ async fn resume(
     }
     let mut interrupt = Interrupt::new()?;
     loop {
-        match attempt(source, target, arguments.cut_over, &mut interrupt).await {
+        match attempt(source, target, cuts_over, &mut interrupt).await {
             Ok(pause) => return finished(target, Some(pause)).await,
             Err(MigrationError::Failed(error)) => return Err(error),
             Err(MigrationError::Outdated(reason)) => {
@@ -194,7 +126,7 @@ async fn resume(
                 let text = format!(
                     "stopped at revision {revision}; etcd is still serving. Run the command again to resume"
                 );
-                return match arguments.cut_over {
+                return match cuts_over {
                     true => Err(CommandError::failed(text)),
                     false => Ok(Report::new(
                         text + "\n",

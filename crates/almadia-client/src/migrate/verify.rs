@@ -7,17 +7,13 @@ use tonic::Code;
 
 use super::comparison::KeyComparison;
 use super::source::MigrationSource;
-use super::{
-    MigrateArguments, MigrationError, RETRY_PAUSE, current_header, kine, patient, source_cluster,
-    unreachable_source,
-};
+use super::{MigrationError, RETRY_PAUSE, current_header, patient};
 use crate::cluster::Cluster;
 use crate::error::{CommandError, EXIT_FAILED};
-use crate::global::GlobalOptions;
 use crate::output::{Report, escaped};
 use crate::progress::ProgressReporter;
 
-const FLAG: &str = "verify";
+pub use crate::released::migrate::verify::{flag, is_requested, run};
 
 /// Maximum number of differing keys that are listed. The rest are only counted.
 const LISTED_KEYS_MAX: usize = 10;
@@ -25,32 +21,10 @@ const LISTED_KEYS_MAX: usize = 10;
 /// Maximum number of comparisons that a compaction or a failover may interrupt before the command fails.
 const ATTEMPTS_MAX: usize = 3;
 
-/// Defines `--verify`. The program adds it to the command, because [`MigrateArguments`] is exhaustive.
-pub fn flag() -> clap::Arg {
-    clap::Arg::new(FLAG).long(FLAG).action(clap::ArgAction::SetTrue).conflicts_with("cut_over").help(
-        "Change nothing: compare all keys with etcd's at the last copied revision, and print the lag. Run it beside the \
-         command that copies. Exits with code 1 if a key differs",
-    )
-}
-
-/// Returns whether the matches of a command with [`flag`] select [`run`] instead of [`super::run`].
-pub fn is_requested(matches: &clap::ArgMatches) -> bool {
-    matches.get_flag(FLAG)
-}
-
-/// Runs the command.
-pub async fn run(
-    arguments: &MigrateArguments,
+pub(super) async fn compare_clusters(
+    source: MigrationSource,
     target: &Cluster,
-    global: &GlobalOptions,
 ) -> Result<Report, CommandError> {
-    let source = source_cluster(arguments, global)?;
-    if kine::is_kine(&source).await.map_err(unreachable_source)? {
-        return Err(CommandError::usage(
-            "--verify needs etcd, because no copy follows kine; each run without --verify compares all of kine's keys",
-        ));
-    }
-    let source = MigrationSource::connect(source, target).await?;
     super::target::distinct_id(target, source.id()).await?;
     let (target, mut cause) = (patient(target), String::new());
     for _ in 0..ATTEMPTS_MAX {

@@ -29,6 +29,8 @@ use crate::interrupt::Interrupt;
 use crate::output::{Report, size, tell};
 use crate::progress::ProgressReporter;
 
+pub use crate::released::snapshot_save::{download_for_backup, stream_for_backup};
+
 /// Length of the trailing SHA-256 checksum.
 const DIGEST_BYTES: usize = 32;
 
@@ -99,7 +101,7 @@ pub async fn run(arguments: &SaveArguments, cluster: &Cluster) -> Result<Report,
 
 pub(crate) struct SavedSnapshot {
     is_etcd: bool,
-    bytes: u64,
+    pub(crate) bytes: u64,
     digest: String,
     version: String,
     /// A warning that the snapshot may lack acknowledged writes.
@@ -178,27 +180,8 @@ pub(crate) async fn download(
     download_by(&request, file, path, cluster, None).await
 }
 
-/// Writes a verified snapshot to `file` and returns its size. The member records a backup only after `ReportBackup`.
-pub async fn download_for_backup(
-    file: &mut File,
-    path: &Path,
-    cluster: &Cluster,
-) -> Result<u64, CommandError> {
-    Ok(download_by(&backup_request, file, path, cluster, None)
-        .await?
-        .bytes)
-}
-
-/// Streams a backup snapshot to a writer. Returns true if the member confirmed that it has all acknowledged writes.
-pub async fn stream_for_backup(
-    out: &mut (dyn Write + Send),
-    path: &Path,
-    cluster: &Cluster,
-) -> Result<bool, CommandError> {
-    stream_for_backup_at(None, out, path, cluster).await
-}
-
-/// Streams a backup snapshot to a writer, limited to `max_rate`.
+/// Streams a backup snapshot to a writer, limited to `max_rate`. Returns true if the member confirmed that it has all
+/// acknowledged writes. The member records a backup only after `ReportBackup`.
 pub async fn stream_for_backup_at(
     max_rate: Option<MaxRate>,
     out: &mut (dyn Write + Send),
@@ -209,13 +192,13 @@ pub async fn stream_for_backup_at(
     Ok(saved.warning.is_none())
 }
 
-fn backup_request() -> Request<SnapshotRequest> {
+pub(crate) fn backup_request() -> Request<SnapshotRequest> {
     let mut request = patient_request(SnapshotRequest {});
     request.metadata_mut().insert(almadia_proto::BACKUP_JOB, 1.into());
     request
 }
 
-async fn download_by(
+pub(crate) async fn download_by(
     request: &(dyn Fn() -> Request<SnapshotRequest> + Sync),
     file: &mut (dyn Write + Send),
     path: &Path,

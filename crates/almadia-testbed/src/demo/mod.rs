@@ -17,38 +17,35 @@ use show::{DemoResults, DemoRun};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// The arguments of `almadia demo`.
-#[derive(Debug, Clone, clap::Args)]
-#[command(after_help = "\
+pub use crate::released::{Flags, run};
+
+pub(crate) const AFTER_HELP: &str = "\
 Examples:
   almadia demo
   almadia demo --members 5
   almadia demo --witness       two members that survive the loss of either
-  almadia demo --keep          leave the cluster running, and print how to use and stop it")]
-pub struct Flags {
-    /// Number of members.
-    #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(3..=9))]
-    pub members: u8,
-    /// Leave the cluster running after the demo, with fault injection enabled.
-    #[arg(long)]
-    pub keep: bool,
-    /// Stop the cluster after the demo, but keep its data and logs.
-    #[arg(long)]
-    pub keep_data: bool,
-    /// Directory for data and logs [default: a new temporary directory].
-    #[arg(long, value_name = "DIR")]
-    pub directory: Option<PathBuf>,
-}
+  almadia demo --keep          leave the cluster running, and print how to use and stop it";
 
-/// All arguments of `almadia demo`. [`Flags`] is exhaustive, so new ones belong here.
+/// The arguments of `almadia demo`.
 #[derive(Debug, Clone, clap::Args)]
+#[command(after_help = AFTER_HELP)]
 #[non_exhaustive]
 pub struct DemoArguments {
-    #[command(flatten)]
-    flags: Flags,
+    /// Number of members.
+    #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(3..=9))]
+    pub(crate) members: u8,
+    /// Leave the cluster running after the demo, with fault injection enabled.
+    #[arg(long)]
+    pub(crate) keep: bool,
+    /// Stop the cluster after the demo, but keep its data and logs.
+    #[arg(long)]
+    pub(crate) keep_data: bool,
+    /// Directory for data and logs [default: a new temporary directory].
+    #[arg(long, value_name = "DIR")]
+    pub(crate) directory: Option<PathBuf>,
     /// Run two members and a witness, and show a takeover.
     #[arg(long, conflicts_with = "members")]
-    witness: bool,
+    pub(crate) witness: bool,
 }
 
 /// The outcome of the demo.
@@ -82,17 +79,6 @@ impl DemoOutcome {
 }
 
 /// Runs the demo. The exit code indicates whether all checks passed.
-pub fn run(flags: Flags, output: Output) -> ExitCode {
-    run_with(
-        &DemoArguments {
-            flags,
-            witness: false,
-        },
-        output,
-    )
-}
-
-/// Like [`run`], with all arguments.
 pub fn run_with(arguments: &DemoArguments, output: Output) -> ExitCode {
     let performed = Foreground::with_threads(2)
         .map_err(|error| error.to_string())
@@ -104,14 +90,11 @@ pub fn run_with(arguments: &DemoArguments, output: Output) -> ExitCode {
 }
 
 /// Runs the demo until it completes or is interrupted, then keeps or removes the directory according to the flags.
-async fn perform(
-    DemoArguments { flags, witness }: &DemoArguments,
-    output: Output,
-) -> Result<ExitCode, String> {
+async fn perform(flags: &DemoArguments, output: Output) -> Result<ExitCode, String> {
     // Before anything exists that needs a clean-up.
     let mut interrupt = Interrupt::new().map_err(|error| error.to_string())?;
     let mut plan = plan(flags)?;
-    let witness = witness.then(|| witness::start(&mut plan)).transpose();
+    let witness = flags.witness.then(|| witness::start(&mut plan)).transpose();
     let witness = witness.map_err(|error| format!("cannot start the witness: {error}"))?;
     let directory = &plan.directory;
     let cluster =
@@ -154,7 +137,7 @@ async fn perform(
     Ok(ExitCode::from(end.exit_code()))
 }
 
-fn plan(flags: &Flags) -> Result<Plan, String> {
+fn plan(flags: &DemoArguments) -> Result<Plan, String> {
     let program = std::env::current_exe();
     let program = program.map_err(|error| format!("cannot locate the almadia binary: {error}"))?;
     let directory = make_directory(flags);
@@ -184,7 +167,7 @@ fn print_json(facts: &DemoResults, reason: Option<&str>, endpoints: Vec<String>)
 }
 
 /// Creates a new directory, or uses an existing empty one.
-fn make_directory(flags: &Flags) -> std::io::Result<PathBuf> {
+fn make_directory(flags: &DemoArguments) -> std::io::Result<PathBuf> {
     if let Some(directory) = &flags.directory {
         std::fs::create_dir_all(directory)?;
         let empty = std::fs::read_dir(directory)?.next().is_none();

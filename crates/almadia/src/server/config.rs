@@ -89,22 +89,18 @@ pub struct Settings {
     pub fault_injection: bool,
     /// Warnings for the operator, one line each.
     pub warnings: Vec<String>,
-}
-
-/// Settings that are needed only at startup, in addition to [`Settings`].
-pub(super) struct StartupSettings {
     /// The checked form of [`Settings::server`].
-    pub(super) checked: CheckedConfig,
-    pub(super) witness: Option<WitnessConfig>,
-    pub(super) discovery: Option<SrvDiscovery>,
+    pub checked: CheckedConfig,
+    pub witness: Option<WitnessConfig>,
+    pub discovery: Option<SrvDiscovery>,
     /// The WAL directory of an etcd member to import, from `--wal-dir`.
-    pub(super) etcd_wal_dir: Option<PathBuf>,
+    pub etcd_wal_dir: Option<PathBuf>,
     /// The quotas of `--initial-quota-preset`.
-    pub(super) initial_quotas: Option<Vec<Quota>>,
+    pub initial_quotas: Option<Vec<Quota>>,
     /// `None` if distributed tracing is disabled.
-    pub(super) tracing: Option<TracingConfig>,
+    pub tracing: Option<TracingConfig>,
     /// The explicit settings, for support bundles.
-    pub(super) redacted: Vec<String>,
+    pub redacted: Vec<String>,
 }
 
 impl Settings {
@@ -113,11 +109,6 @@ impl Settings {
     /// # Errors
     /// Describes the first invalid setting in one line.
     pub fn from_values(values: &RawSettings) -> Result<Self, ConfigError> {
-        Self::check(values).map(|(settings, _)| settings)
-    }
-
-    /// Like [`Settings::from_values`], and also returns the startup settings.
-    pub(super) fn check(values: &RawSettings) -> Result<(Self, StartupSettings), ConfigError> {
         refuse(values)?;
         let discovery = discovery::read(values)?;
         let mut warnings = values.warnings.clone();
@@ -147,8 +138,7 @@ impl Settings {
             warnings.push(FAULT_INJECTION.to_owned());
         }
         let tracing = TracingConfig::read(values, &mut warnings);
-        let settings = Self {
-            server,
+        Ok(Self {
             edge,
             auth_token,
             log_level: log_level(values)?,
@@ -156,31 +146,30 @@ impl Settings {
             log_outputs: log_outputs(values),
             fault_injection,
             warnings,
-        };
-        let startup = StartupSettings {
-            witness: witness::read(values, &settings.server)?,
+            witness: witness::read(values, &server)?,
+            server,
             checked,
             discovery,
             etcd_wal_dir: wal_dir,
             redacted: super::redaction::settings(values),
             initial_quotas: values.parsed("initial-quota-preset", quota_preset::named)?,
             tracing,
-        };
-        Ok((settings, startup))
+        })
     }
+}
 
-    /// Reads the keys that `--auth-token` names.
-    ///
-    /// # Errors
-    /// Returns a one-line error if a key is unreadable or invalid.
-    pub fn read_keys(&mut self, read: impl Fn(&str) -> std::io::Result<Vec<u8>>) -> Result<(), ConfigError> {
-        let TokenKind::Simple { ttl } = self.edge.auth.tokens else {
-            return Ok(());
-        };
-        let tokens = self.auth_token.load(ttl, read);
-        self.edge.auth.tokens = tokens.map_err(|error| ConfigError::new(format!("--auth-token: {error}")))?;
-        Ok(())
-    }
+/// Reads the keys that `--auth-token` names into the settings of the API layer.
+pub fn read_keys(
+    auth_token: &AuthToken,
+    edge: &mut almadia_etcd::Config,
+    read: impl Fn(&str) -> std::io::Result<Vec<u8>>,
+) -> Result<(), ConfigError> {
+    let TokenKind::Simple { ttl } = edge.auth.tokens else {
+        return Ok(());
+    };
+    let tokens = auth_token.load(ttl, read);
+    edge.auth.tokens = tokens.map_err(|error| ConfigError::new(format!("--auth-token: {error}")))?;
+    Ok(())
 }
 
 fn auth_token(values: &RawSettings, warnings: &mut Vec<String>) -> Result<AuthToken, ConfigError> {

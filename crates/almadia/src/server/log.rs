@@ -7,8 +7,9 @@ mod json;
 mod log_writer;
 mod shutdown_filter;
 
+use super::config::Settings;
 use super::values::RawSettings;
-use super::{ConfigError, Settings, called_as_etcd};
+use super::{ConfigError, called_as_etcd};
 use log_writer::{LogFile, LogWriter};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::File;

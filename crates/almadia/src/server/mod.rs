@@ -25,6 +25,7 @@ mod read_replica;
 mod redaction;
 #[cfg(test)]
 mod reference;
+mod released;
 mod root_password;
 mod run;
 mod suggestion;
@@ -41,10 +42,9 @@ mod yaml;
 
 pub use allocator::fit_allocator_to_budget;
 use almadia_server::config::ApiObject;
-pub use config::Settings;
-use config::StartupSettings;
 pub use flags::{Flags, called_as_etcd, version_as_etcd, with_two_dashes};
 pub use log::{LogFormat, LogOutput};
+pub use released::{Settings, load};
 use root_password::RootPasswordSetting;
 use values::RawSettings;
 use variables::environment;
@@ -64,31 +64,24 @@ impl ConfigError {
     }
 }
 
-/// Loads the settings from flags and environment, or from the config file that one of them names.
-///
-/// # Errors
-/// Describes the first invalid setting.
-pub fn load(flags: &Flags) -> Result<Settings, ConfigError> {
-    load_for_start(flags).map(|(settings, ..)| settings)
-}
-
-/// Loads the startup configuration. The root password is kept out of [`Settings`], which may be printed.
-fn load_for_start(
-    flags: &Flags,
-) -> Result<(Settings, StartupSettings, Option<RootPasswordSetting>), ConfigError> {
+/// Loads the settings from flags and environment, or from the config file that one of them names. The root password is
+/// kept out of the settings, which may be printed.
+fn load_for_start(flags: &Flags) -> Result<(config::Settings, Option<RootPasswordSetting>), ConfigError> {
     let mut values = RawSettings::gather(&flags.given, &environment(), |path| std::fs::read(path))?;
     values.host = host::own_address(|path| std::fs::read_to_string(path).ok());
-    let (mut settings, mut startup) = Settings::check(&values)?;
-    settings.read_keys(|path| std::fs::read(path))?;
+    let mut settings = config::Settings::from_values(&values)?;
+    config::read_keys(&settings.auth_token, &mut settings.edge, |path| {
+        std::fs::read(path)
+    })?;
     variables::check_encoding(&mut settings.warnings)?;
     let bcrypt_cost = settings.edge.auth.bcrypt_cost;
     let password = RootPasswordSetting::load(&values, &environment(), bcrypt_cost, &mut settings.warnings)?;
-    if let Some(config) = startup.witness.take() {
-        startup.checked = startup
+    if let Some(config) = settings.witness.take() {
+        settings.checked = settings
             .checked
             .with_witness(config.open().map_err(witness::invalid)?);
     }
-    Ok((settings, startup, password))
+    Ok((settings, password))
 }
 
 /// Returns a handle to a Kubernetes object in this pod's namespace.

@@ -2,14 +2,14 @@
 //!
 //! The member's logic is implemented in the library crates.
 
-use super::config::StartupSettings;
+use super::Flags;
+use super::config::Settings;
 use super::data_dir;
 use super::distributed_tracing::DistributedTracing;
 use super::faults::{ProcessFaultInjector, tell_of_cuts};
 use super::log;
 use super::metrics::ProcessMetrics;
 use super::root_password::RootPasswordSetting;
-use super::{Flags, Settings};
 use almadia_etcd::proto::almadia_v1::Quota;
 use almadia_etcd::quota_preset;
 use almadia_etcd::spans::Tracer;
@@ -17,7 +17,6 @@ use almadia_etcd::{CertificateName, Connection, Limits, ReadError, ServedProtoco
 use almadia_member::Member;
 use almadia_member::overview::HostInspector;
 use almadia_server::clients::{ClientListener, ListenerKind};
-use almadia_server::config::CheckedConfig;
 use almadia_server::{MemberHandles, StartupHandles};
 use std::convert::Infallible;
 use std::error::Error;
@@ -40,7 +39,7 @@ const READY_PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs a member until shutdown.
 pub fn run(flags: &Flags) -> ExitCode {
-    let (settings, mut startup, root) = match super::load_for_start(flags) {
+    let (mut settings, root) = match super::load_for_start(flags) {
         Ok(loaded) => loaded,
         Err(error) => return complain(&error, ExitCode::from(EXIT_USAGE)),
     };
@@ -55,22 +54,20 @@ pub fn run(flags: &Flags) -> ExitCode {
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
-    let (initial_quotas, tracing_config) = (startup.initial_quotas.take(), startup.tracing.take());
-    let host = super::host_inspection::inspector(settings.server.data_dir.clone(), startup.redacted.clone());
-    let checked = match prepare(&settings, startup) {
-        Ok(checked) => checked,
-        Err(error) => return complain(&*error, ExitCode::FAILURE),
-    };
-    let mut edge = settings.edge.clone();
+    if let Err(error) = prepare(&mut settings) {
+        return complain(&*error, ExitCode::FAILURE);
+    }
+    let host = super::host_inspection::inspector(settings.server.data_dir, settings.redacted);
+    let (mut edge, initial_quotas) = (settings.edge, settings.initial_quotas);
     fit_to_files(&mut edge.limits);
-    let distributed_tracing = DistributedTracing::start(tracing_config);
+    let distributed_tracing = DistributedTracing::start(settings.tracing);
     edge.sources.0.push(distributed_tracing.metrics.clone());
     let (faults, tracer) = (settings.fault_injection, distributed_tracing.tracer.clone());
     let serve = Box::new(move |starting| {
         Box::pin(serve(starting, edge, faults, root, initial_quotas, tracer, host))
             as Pin<Box<dyn Future<Output = ()>>>
     });
-    let ended = almadia_server::run_checked(&checked, serve);
+    let ended = almadia_server::run_checked(&settings.checked, serve);
     distributed_tracing.shut_down();
     match ended {
         Ok(()) => {
@@ -82,12 +79,12 @@ pub fn run(flags: &Flags) -> ExitCode {
 }
 
 /// Imports etcd's files, then discovers the initial members. Import comes first because it provides the membership.
-fn prepare(settings: &Settings, mut startup: StartupSettings) -> Result<CheckedConfig, Box<dyn Error>> {
-    data_dir::import_from_etcd(&settings.server, startup.etcd_wal_dir.as_deref())?;
-    if let Some(discovery) = &startup.discovery {
-        discovery.apply(&mut startup.checked)?;
+fn prepare(settings: &mut Settings) -> Result<(), Box<dyn Error>> {
+    data_dir::import_from_etcd(&settings.server, settings.etcd_wal_dir.as_deref())?;
+    if let Some(discovery) = &settings.discovery {
+        discovery.apply(&mut settings.checked)?;
     }
-    Ok(startup.checked)
+    Ok(())
 }
 
 /// Logs a fatal error as the last line, and returns the exit code.

@@ -6,7 +6,7 @@ use super::export::{self, EXPORT_TIMEOUT, SpanExporter};
 use super::queue::{self, BATCH_DELAY, BATCH_REQUESTS_MAX, QUEUED_REQUESTS_MAX};
 use super::sampler::ParentBasedTracer;
 use super::{DistributedTracing, TracingConfig, TracingMetrics};
-use crate::server::Settings;
+use crate::server::config::Settings;
 use crate::server::tests::gather;
 use almadia_etcd::spans::{AttributeValue, Span, Tracer};
 use opentelemetry::KeyValue;
@@ -32,8 +32,8 @@ pub(super) fn load(
     file: &str,
 ) -> (Option<TracingConfig>, Vec<String>) {
     let values = gather(line, environment, file.as_bytes()).expect(line);
-    let (settings, startup) = Settings::check(&values).expect(line);
-    (startup.tracing, settings.warnings)
+    let settings = Settings::from_values(&values).expect(line);
+    (settings.tracing, settings.warnings)
 }
 
 fn config(endpoint: &str, service_name: &str, instance_id: Option<&str>, rate: u32) -> TracingConfig {

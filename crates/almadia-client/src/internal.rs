@@ -1,0 +1,3 @@
+//! Exports items for the other crates of this workspace, without a compatibility promise.
+
+pub use crate::migrate::command::{MigrateArguments, migrate};

@@ -1,0 +1,3 @@
+//! Re-exports items under their former names for backward compatibility.
+
+pub use crate::PowerLossMode as Loss;
