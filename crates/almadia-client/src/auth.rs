@@ -4,6 +4,7 @@ use almadia_proto::etcdserverpb::auth_client::AuthClient;
 use almadia_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest, AuthUserGrantRoleRequest,
 };
+use almadia_proto::internal::ServerError;
 use serde_json::json;
 
 use super::cluster::{Cluster, RetryPolicy};
@@ -13,8 +14,6 @@ use super::output::Report;
 
 /// The name of the superuser and of its role.
 const ROOT: &str = "root";
-/// The error returned when the root user lacks the root role.
-const NO_ROOT_ROLE: &str = "root user does not have root role";
 
 /// The subcommands of `almadia auth`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -37,7 +36,7 @@ pub async fn run(command: &AuthCommand, cluster: &Cluster) -> Result<Report, Com
     match command {
         AuthCommand::Enable => {
             match enable(cluster).await {
-                Err(CommandError::Refused { message, .. }) if message.ends_with(NO_ROOT_ROLE) => {
+                Err(CommandError::Refused { message, .. }) if ServerError::NoRootRole.matches(&message) => {
                     grant_root(cluster).await?;
                     enable(cluster).await?;
                 }
@@ -78,7 +77,7 @@ async fn grant_root(cluster: &Cluster) -> Result<(), CommandError> {
         AuthClient::role_add,
     );
     match added.await {
-        Err(CommandError::Refused { message, .. }) if message.ends_with("role name already exists") => {}
+        Err(CommandError::Refused { message, .. }) if ServerError::RoleExists.matches(&message) => {}
         outcome => drop(outcome?),
     }
     let granted = cluster.ask(

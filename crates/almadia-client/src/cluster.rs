@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use almadia_pacing::Backoff;
+use almadia_proto::almadia_v1::FailureCause;
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::quotas_client::QuotasClient;
 use almadia_proto::almadia_v1::retention_client::RetentionClient;
@@ -28,12 +29,13 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::dial::{DialError, NO_CONNECTION, NO_RESPONSE, PendingConnection, innermost};
+use super::dial::{DialError, PendingConnection, innermost};
 use super::error::CommandError;
-use super::error_class::{ErrorClass, classify, is_damaged_member, refused, without_origin};
+use super::error_class::{ErrorClass, classify, is_damaged_member, refused};
 use super::global::{Address, GlobalOptions};
 use super::login::{self, Connection, Login};
 use super::output::tell_line;
+use super::request_failure::{NO_RESPONSE, RequestFailure};
 use super::tls::{Security, told_later};
 
 #[doc(hidden)]
@@ -272,7 +274,7 @@ impl Cluster {
                         Err(_) => {
                             *self.last.lock().expect("no panic holds it") = (member, None);
                             drop(overdue.take().map(|overdue| overdue.send(running)));
-                            AttemptFailure::Next(NO_RESPONSE.to_owned())
+                            AttemptFailure::Next(RequestFailure::no_response())
                         }
                     }
                 }
@@ -285,7 +287,7 @@ impl Cluster {
                 }
                 let time_left = begin_until.saturating_duration_since(Instant::now());
                 if report_at.take_if(|at| *at <= Instant::now()).is_some() {
-                    let reason = failures.not_served.as_ref().unwrap_or(&failures.unreachable);
+                    let reason = failures.reason();
                     tell_line(&format!(
                         "almadia: {reason}; retrying for up to {} s",
                         time_left.as_secs()
@@ -301,11 +303,11 @@ impl Cluster {
     }
 
     async fn give_up(&self, mut failures: CallFailures) -> CommandError {
-        if let Some(reason) = &mut failures.not_served
-            && let Some(endpoint) = reason.strip_suffix(": no leader")
-            && let Some(address) = self.addresses.iter().find(|one| one.authority == endpoint)
+        if let Some((endpoint, failure)) = &mut failures.not_served
+            && failure.cause == FailureCause::NoLeader
+            && let Some(address) = self.addresses.iter().find(|one| one.authority == *endpoint)
         {
-            crate::witness_probe::explain(address, reason).await;
+            crate::witness_probe::explain(address, failure).await;
         }
         failures.into_error(self.names())
     }
@@ -351,20 +353,20 @@ impl Cluster {
         if let Some(reason) = status.source().and_then(|_| told_later(status, address)) {
             return AttemptFailure::Dial(DialError::Misconfigured(reason));
         }
-        let words = match status.source() {
+        let failure = match status.source() {
             // Not the member's message, but the reason why the connection failed.
-            Some(cause) => innermost(cause),
-            None => without_origin(status.message()).to_owned(),
+            Some(cause) => RequestFailure::other(innermost(cause)),
+            None => status.into(),
         };
         match (classify(status), repeat) {
             (ErrorClass::TokenOutdated, _) if self.forget_token() => {
                 AttemptFailure::TokenOutdated(refused(status))
             }
             (ErrorClass::NotCarriedOut, _) | (ErrorClass::Unknown, RetryPolicy::Freely) => {
-                AttemptFailure::Next(words)
+                AttemptFailure::Next(failure)
             }
             (ErrorClass::Unknown, RetryPolicy::OnlyIfNotCarriedOut) => {
-                let reason = format!("{}: {words}", address.authority);
+                let reason = format!("{}: {failure}", address.authority);
                 AttemptFailure::Over(CommandError::Unknown { reason })
             }
             // Not for a write: it may have been applied before the member failed to read the previous value.
@@ -501,18 +503,18 @@ enum AttemptFailure {
     /// Try each of the other members once.
     Damaged(CommandError),
     /// Try another member.
-    Next(String),
+    Next(RequestFailure),
     /// Log in again, at most once.
     TokenOutdated(CommandError),
     /// Fail without further retries.
     Over(CommandError),
 }
 
-/// The failed attempts of one call.
+/// The failed attempts of one call, with their endpoints.
 #[derive(Default)]
 struct CallFailures {
-    unreachable: String,
-    not_served: Option<String>,
+    unreachable: Option<(String, RequestFailure)>,
+    not_served: Option<(String, RequestFailure)>,
     damaged: Option<CommandError>,
     has_renewed_token: bool,
 }
@@ -520,24 +522,27 @@ struct CallFailures {
 impl CallFailures {
     /// Records a failure at an endpoint, and returns it if it ends the call.
     fn record(&mut self, endpoint: &str, failure: AttemptFailure) -> Result<(), CommandError> {
-        let named = |reason: &str| format!("{endpoint}: {reason}");
+        let named = |reason| (endpoint.to_owned(), reason);
         match failure {
             AttemptFailure::Over(error) => return Err(error),
             AttemptFailure::TokenOutdated(error) if self.has_renewed_token => return Err(error),
             AttemptFailure::TokenOutdated(_) => self.has_renewed_token = true,
             AttemptFailure::Damaged(error) => self.damaged = Some(error),
             // The last turns are very short, so any earlier reason says more than their timeouts.
-            AttemptFailure::Next(reason) if reason == NO_RESPONSE && self.not_served.is_some() => {}
+            AttemptFailure::Next(reason)
+                if reason.cause == FailureCause::Timeout && self.not_served.is_some() => {}
             AttemptFailure::Dial(DialError::Unreachable(reason))
-                if reason == NO_CONNECTION && !self.unreachable.is_empty() => {}
+                if reason.cause == FailureCause::ConnectTimeout && self.unreachable.is_some() => {}
             AttemptFailure::Next(reason) | AttemptFailure::Dial(DialError::Starting(reason)) => {
-                self.not_served = Some(named(&reason))
+                self.not_served = Some(named(reason))
             }
-            AttemptFailure::Dial(DialError::Silent) if self.unreachable.starts_with(&named("")) => {}
+            AttemptFailure::Dial(DialError::Silent)
+                if self.unreachable.as_ref().is_some_and(|(at, _)| at == endpoint) => {}
             AttemptFailure::Dial(DialError::Silent) => {
-                self.not_served.get_or_insert_with(|| named(NO_RESPONSE));
+                self.not_served
+                    .get_or_insert_with(|| named(RequestFailure::no_response()));
             }
-            AttemptFailure::Dial(DialError::Unreachable(reason)) => self.unreachable = named(&reason),
+            AttemptFailure::Dial(DialError::Unreachable(reason)) => self.unreachable = Some(named(reason)),
             AttemptFailure::Dial(DialError::Misconfigured(reason)) => {
                 return Err(CommandError::Unreachable {
                     endpoints: endpoint.to_owned(),
@@ -548,21 +553,27 @@ impl CallFailures {
         Ok(())
     }
 
+    fn reason(&self) -> String {
+        let last = self.not_served.as_ref().or(self.unreachable.as_ref());
+        last.map_or_else(String::new, |(endpoint, failure)| {
+            format!("{endpoint}: {failure}")
+        })
+    }
+
     fn into_error(self, endpoints: String) -> CommandError {
+        let reason = self.reason();
         match (self.damaged, self.not_served) {
             (Some(error), _) => error,
-            (None, Some(reason)) => CommandError::NotServed { endpoints, reason },
-            (None, None) => CommandError::Unreachable {
-                endpoints,
-                reason: self.unreachable,
-            },
+            (None, Some(_)) => CommandError::NotServed { endpoints, reason },
+            (None, None) => CommandError::Unreachable { endpoints, reason },
         }
     }
 }
 
 /// Connects to one member within `limit`, without waiting for its handshake. The error describes the cause.
 pub async fn connect(address: &Address, limit: Duration) -> Result<Channel, String> {
-    Ok(PendingConnection::open(address, limit).await?.channel)
+    let opened = PendingConnection::open(address, limit).await;
+    Ok(opened.map_err(|failure| failure.message)?.channel)
 }
 
 /// Builds a request that requires a leader, so that a leaderless member rejects it immediately and the client fails

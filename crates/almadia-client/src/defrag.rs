@@ -6,10 +6,11 @@ use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{DefragmentRequest, DefragmentResponse};
 use serde_json::{Value, json};
 
+use super::broadcast::{self, EndpointResponse};
 use super::cluster::{Cluster, patient_request};
 use super::error::{CommandError, EXIT_FAILED};
 use super::etcdctl::{PrintableResponse, duration};
-use super::fan_out::{self, EndpointResponse, FanOutArguments};
+use super::fan_out::{self, FanOutArguments};
 use super::output::Report;
 
 /// The arguments of `almadia defrag`.
@@ -31,14 +32,14 @@ pub struct DefragArguments {
 pub async fn run(arguments: &DefragArguments, cluster: &Cluster) -> Result<Report, CommandError> {
     let mut asked = Vec::new();
     for address in fan_out::addresses(&arguments.each, cluster).await? {
-        let one = fan_out::ask_as(cluster, vec![address], |channel| async move {
+        let one = broadcast::ask_as(cluster, vec![address], |channel| async move {
             MaintenanceClient::new(channel)
                 .defragment(patient_request(DefragmentRequest {}))
                 .await
         });
         asked.extend(one.await);
     }
-    fan_out::somebody_unless_etcdctl(&asked)?;
+    broadcast::somebody_unless_etcdctl(&asked)?;
     Ok(render(&asked))
 }
 
@@ -53,7 +54,7 @@ fn render(asked: &[EndpointResponse<DefragmentResponse>]) -> Report {
     let json = |asked: &EndpointResponse<DefragmentResponse>| {
         json!({
             "endpoint": asked.address.authority,
-            "error": asked.answer.as_ref().err(),
+            "error": asked.error(),
             "took_ms": asked.took.as_secs_f64() * 1000.0,
         })
     };
@@ -86,18 +87,18 @@ pub fn took(time: Duration) -> String {
 mod tests {
     use super::*;
     use crate::global::address;
+    use crate::request_failure::RequestFailure;
 
     #[test]
     fn member_failure_sets_exit_code() {
         let asked = |answer| EndpointResponse {
             address: address("h:1", &crate::tls::Security::default()).expect("valid"),
             answer,
-            refusal: None,
             took: Duration::from_micros(1500),
         };
         let report = render(&[
             asked(Ok(DefragmentResponse::default())),
-            asked(Err("broken".to_owned())),
+            asked(Err(RequestFailure::other("broken"))),
         ]);
         assert_eq!(
             report.text,

@@ -11,8 +11,8 @@ use almadia_proto::etcdserverpb::Member;
 use almadia_proto::message;
 use serde_json::json;
 
+use crate::broadcast::{self, EndpointResponse};
 use crate::cluster::Cluster;
-use crate::fan_out::{self, EndpointResponse};
 use crate::members::client_addresses;
 use crate::output::Report;
 
@@ -35,8 +35,8 @@ pub(crate) async fn gather<T>(
     leader_view: Option<ClusterResponse>,
     limit: Duration,
 ) -> ClusterFacts {
-    let healths = fan_out::ask(
-        fan_out::responders(asked),
+    let healths = broadcast::ask(
+        broadcast::responders(asked),
         limit,
         cluster.login(),
         |channel| async move {
@@ -61,7 +61,12 @@ pub(crate) async fn gather<T>(
         message!(MemberFacts {
             endpoint: asked.address.authority.clone(),
             member: members.iter().find(is_at_endpoint).cloned(),
-            error: asked.answer.as_ref().err().cloned().unwrap_or_default(),
+            error: asked.error().unwrap_or_default().to_owned(),
+            error_cause: asked
+                .answer
+                .as_ref()
+                .err()
+                .map_or(0, |failure| failure.cause.into()),
             health,
         })
     });

@@ -8,6 +8,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use almadia_net::tls::TlsConnectError;
+use almadia_proto::almadia_v1::FailureCause;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -19,11 +21,9 @@ use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::address::Address;
+use crate::request_failure::RequestFailure;
 use crate::startup_probe;
 use crate::tls::{self, Dialer, UnixTlsDialer};
-
-pub(crate) const NO_CONNECTION: &str = "timed out while connecting";
-pub(crate) const NO_RESPONSE: &str = "timed out waiting for a response";
 
 /// Interval and timeout of the keepalive pings that detect a silently failed member during a call. etcd treats more
 /// than one ping in 5 s as abuse.
@@ -33,11 +33,11 @@ const PROBE_ANSWER_MAX: Duration = Duration::from_secs(5);
 /// Why a member cannot receive requests. None was sent to it.
 pub(crate) enum DialError {
     /// The connection failed.
-    Unreachable(String),
+    Unreachable(RequestFailure),
     /// The TLS settings of client and member do not match, so a retry cannot succeed.
     Misconfigured(String),
     /// The member is starting, and reports this reason.
-    Starting(String),
+    Starting(RequestFailure),
     /// The handshake is still pending.
     Silent,
 }
@@ -51,15 +51,15 @@ pub(crate) struct PendingConnection {
 }
 
 impl PendingConnection {
-    /// Connects within `limit`. The error describes the cause.
-    pub(crate) async fn open(address: &Address, limit: Duration) -> Result<Self, String> {
+    /// Connects within `limit`.
+    pub(crate) async fn open(address: &Address, limit: Duration) -> Result<Self, RequestFailure> {
         let url = match (address.socket_path(), address.is_tls) {
             (None, _) => address.url.clone(),
             (Some(_), true) => format!("https://{}", address.host()),
             (Some(_), false) => format!("http://{}", address.host()),
         };
         let endpoint = Endpoint::from_shared(url)
-            .map_err(|error| error.to_string())?
+            .map_err(|error| RequestFailure::other(error.to_string()))?
             .http2_keep_alive_interval(PROBE_INTERVAL)
             .keep_alive_timeout(PROBE_ANSWER_MAX);
         let (tx, handshake) = oneshot::channel();
@@ -71,7 +71,7 @@ impl PendingConnection {
         let channel = endpoint
             .connect_with_connector(connector)
             .await
-            .map_err(|error| innermost(&error))?;
+            .map_err(|error| connect_failure(&error))?;
         Ok(Self {
             channel,
             opened_at: Instant::now(),
@@ -101,17 +101,17 @@ impl PendingConnection {
         }
         Err(match Box::pin(tls::mismatch(address)).await {
             Some(reason) => DialError::Misconfigured(reason),
-            None => DialError::Unreachable(
+            None => DialError::Unreachable(RequestFailure::other(
                 "the connection ended without a gRPC handshake: the member is down or at its connection limit, or \
-                 this is not its client port".to_owned(),
-            ),
+                 this is not its client port",
+            )),
         })
     }
 }
 
 /// Connects to a member for which no other can stand in, and waits up to `limit` for it to start.
-pub(crate) async fn when_serving(address: &Address, limit: Duration) -> Result<Channel, String> {
-    let (began, mut waits_for) = (Instant::now(), NO_RESPONSE.to_owned());
+pub(crate) async fn when_serving(address: &Address, limit: Duration) -> Result<Channel, RequestFailure> {
+    let (began, mut waits_for) = (Instant::now(), RequestFailure::no_response());
     let left = || limit.saturating_sub(began.elapsed());
     loop {
         // A starting member closes the connections that it has delayed for long.
@@ -123,9 +123,23 @@ pub(crate) async fn when_serving(address: &Address, limit: Duration) -> Result<C
             Ok(channel) => return Ok(channel),
             Err(DialError::Starting(reason)) => waits_for = reason,
             Err(DialError::Silent) => return Err(waits_for),
-            Err(DialError::Unreachable(reason) | DialError::Misconfigured(reason)) => return Err(reason),
+            Err(DialError::Unreachable(failure)) => return Err(failure),
+            Err(DialError::Misconfigured(reason)) => {
+                return Err(RequestFailure::new(FailureCause::Tls, reason));
+            }
         }
     }
+}
+
+/// Recovers the cause from an error of [`MemberConnector`] that tonic has wrapped.
+fn connect_failure(error: &(dyn std::error::Error + 'static)) -> RequestFailure {
+    let cause = std::iter::successors(Some(error), |&error| error.source()).find_map(|error| {
+        match error.downcast_ref().and_then(io::Error::get_ref) {
+            Some(inner) if inner.is::<TlsConnectError>() => Some(FailureCause::Tls),
+            _ => Some(error.downcast_ref::<RequestFailure>()?.cause),
+        }
+    });
+    RequestFailure::new(cause.unwrap_or(FailureCause::Other), innermost(error))
 }
 
 /// Returns the root cause, such as "connection refused" instead of "transport error".
@@ -161,7 +175,9 @@ impl Service<Uri> for MemberConnector {
         let (address, limit, handshake) = (self.address.clone(), self.limit, self.handshake.take());
         Box::pin(async move {
             let opened = timeout(limit, open_stream(&address, uri, limit)).await;
-            let stream = opened.map_err(|_| NO_CONNECTION)??;
+            let stream = opened.map_err(|_| {
+                RequestFailure::new(FailureCause::ConnectTimeout, "timed out while connecting")
+            })??;
             Ok(TokioIo::new(ObservedStream { stream, handshake }))
         })
     }

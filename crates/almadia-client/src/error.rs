@@ -4,6 +4,8 @@
 
 use std::fmt::Display;
 
+use almadia_proto::internal::ServerError;
+
 /// Exit code: success.
 pub const EXIT_OK: u8 = 0;
 /// Exit code: the cluster rejected the request, or a check failed.
@@ -72,42 +74,38 @@ pub enum CommandError {
     NotFound(String),
 }
 
-const TOO_LARGE: &str =
-    "; the limit is 1.5 MiB (1572864 bytes) unless the server's --max-request-bytes sets another";
-
 /// Advice for errors that the request itself did not cause.
 fn advice(message: &str) -> &'static str {
     [
         (
-            "user name is empty",
+            ServerError::LoginRequired,
             "; authentication is enabled: log in with --user NAME",
         ),
+        (ServerError::AuthFailed, "; check --user and --password"),
         (
-            "authentication failed, invalid user ID or password",
-            "; check --user and --password",
-        ),
-        (
-            "permission denied",
+            ServerError::PermissionDenied,
             "; use a different --user, or grant the permission (see 'almadia role grant --help')",
         ),
         (
-            "database space exceeded",
+            ServerError::NoSpace,
             "; the member's log shows whether the disk, memory or quota is exhausted. Delete keys and run \
              'almadia compact', or increase that resource; if the alarm remains, run 'almadia alarm disarm'",
         ),
         (
-            "quota exceeded for prefix",
+            ServerError::PrefixQuota,
             "; delete keys with that prefix, or raise the limit with 'almadia quota set'",
         ),
-        ("request is too large", TOO_LARGE),
-        ("larger than max", TOO_LARGE),
         (
-            "too many operations in txn request",
+            ServerError::TooLarge,
+            "; the limit is 1.5 MiB (1572864 bytes) unless the server's --max-request-bytes sets another",
+        ),
+        (
+            ServerError::TooManyOperations,
             "; the limit is 128 operations unless the server's --max-txn-ops sets another",
         ),
     ]
     .into_iter()
-    .find_map(|(text, advice)| message.contains(text).then_some(advice))
+    .find_map(|(error, advice)| error.matches(message).then_some(advice))
     .unwrap_or_default()
 }
 

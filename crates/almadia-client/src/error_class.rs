@@ -4,35 +4,11 @@
 
 use std::error::Error;
 
-use almadia_identity::NOT_YET;
+use almadia_proto::internal::ServerError;
 use tonic::{Code, ConnectError, Status};
 
 use super::error::CommandError;
 use super::login;
-
-/// Transient errors. The call was not executed, and may be retried on another member or later.
-const NOT_NOW: [&str; 7] = [
-    "no leader",
-    "too many requests",
-    "rpc not supported for learner",
-    "unhealthy cluster",
-    "raft proposal dropped",
-    "too many bytes of unfinished requests (--max-unfinished-bytes)",
-    "the rest of the request did not come in time (--client-body-timeout)",
-];
-
-/// Error messages that indicate an unknown outcome. They cover RPCs for which etcd has no specific status code (Lock,
-/// Election, Hash, Defragment and Snapshot all return "Unknown"), and errors that did not come from a member.
-const UNDECIDED: [&str; 8] = [
-    "request timed out",
-    "server stopped",
-    "leader changed",
-    "canceled",
-    "context deadline exceeded",
-    "transport",
-    "connection",
-    "grpc-status",
-];
 
 /// The HTTP/2 error for a call that the server had not started when it shut down gracefully (RFC 9113, 6.8). Only its
 /// text is available.
@@ -73,15 +49,14 @@ pub fn classify(status: &Status) -> ErrorClass {
     if was_never_begun(status) {
         return ErrorClass::NotCarriedOut;
     }
-    // The election has no leader; the cluster may still have one.
-    if message == "election: no leader" {
+    if ServerError::ElectionVacant.matches(message) {
         return ErrorClass::Refused;
     }
-    if message.starts_with(NOT_YET) || NOT_NOW.iter().any(|text| message.ends_with(text)) {
+    if ServerError::Starting.matches(message) || ServerError::Transient.matches(message) {
         return ErrorClass::NotCarriedOut;
     }
     // When the connection is the source of a status, no member sent it.
-    let is_answer = status.source().is_none() && !UNDECIDED.iter().any(|text| message.contains(text));
+    let is_answer = status.source().is_none() && !ServerError::Undecided.matches(message);
     match status.code() {
         Code::Unknown if is_answer => ErrorClass::Refused,
         Code::Unavailable
@@ -113,7 +88,7 @@ fn was_never_begun(status: &Status) -> bool {
 
 /// Returns true if the member rejects requests because its own data is damaged, so another member may serve them.
 pub(crate) fn is_damaged_member(status: &Status) -> bool {
-    status.message().ends_with("corrupt cluster")
+    ServerError::Corrupt.matches(status.message())
 }
 
 /// Returns true for a definitive rejection, which every member would return.
@@ -124,6 +99,7 @@ pub fn is_refusal(status: &Status) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use almadia_identity::NOT_YET;
     use almadia_proto::etcdserverpb::PutRequest;
     use almadia_proto::etcdserverpb::kv_client::KvClient;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

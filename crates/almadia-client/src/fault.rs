@@ -2,19 +2,22 @@
 //!
 //! Requests go directly to each member, because a member that is isolated from its peers still serves clients.
 
+pub(crate) mod request;
+
 use std::time::Duration;
 
-use almadia_proto::almadia_v1::admin_client::AdminClient;
-use almadia_proto::almadia_v1::{CrashRequest, FaultsRequest, FaultsResponse, HealRequest, IsolateRequest};
+use almadia_proto::almadia_v1::{FaultsResponse, IsolateRequest};
 use almadia_proto::etcdserverpb::Member;
 use serde_json::{Value, json};
 
+use super::broadcast::EndpointResponse;
 use super::cluster::Cluster;
 use super::error::{CommandError, EXIT_FAILED};
-use super::fan_out::{self, EndpointResponse};
-use super::global::{Address, duration};
+use super::global::duration;
 use super::members;
 use super::output::{Report, table};
+
+pub use crate::released::fan_out::fault::{ask, explained};
 
 #[doc(hidden)]
 pub use self::FaultInjection as Exercise;
@@ -131,29 +134,8 @@ pub async fn run(command: &FaultCommand, cluster: &Cluster) -> Result<Report, Co
             ))
         })?);
     }
-    let asked = ask(addresses, exercise, cluster).await;
+    let asked = request::inject_fault(addresses, exercise, cluster).await;
     Ok(render(&chosen, &asked, &all))
-}
-
-/// Sends the request to the given members concurrently.
-pub async fn ask(
-    addresses: Vec<Address>,
-    exercise: FaultInjection,
-    cluster: &Cluster,
-) -> Vec<EndpointResponse<FaultsResponse>> {
-    fan_out::ask_as(cluster, addresses, move |connection| {
-        let exercise = exercise.clone();
-        async move {
-            let mut client = AdminClient::new(connection);
-            match exercise {
-                FaultInjection::Isolate(message) => client.isolate(message).await,
-                FaultInjection::Heal => client.heal(HealRequest {}).await,
-                FaultInjection::Status => client.faults(FaultsRequest {}).await,
-                FaultInjection::Crash => client.crash(CrashRequest {}).await,
-            }
-        }
-    })
-    .await
 }
 
 /// Finds a member by its name, ordinal, ID or client address.
@@ -196,13 +178,13 @@ fn render(chosen: &[&Member], asked: &[EndpointResponse<FaultsResponse>], all: &
             }
             Err(_) => (None, String::new()),
         };
-        let error = asked.answer.as_ref().err().map(|reason| explained(reason));
+        let error = asked.error();
         let yes = |yes: bool| if yes { "yes" } else { "no" };
         rows.push(vec![
             member.name.clone(),
             enabled.map(yes).unwrap_or_default().to_owned(),
             cut.clone(),
-            error.clone().unwrap_or_default(),
+            error.unwrap_or_default().to_owned(),
         ]);
         values.push(json!({
             "name": member.name,
@@ -218,15 +200,6 @@ fn render(chosen: &[&Member], asked: &[EndpointResponse<FaultsResponse>], all: &
         report.exit_code = EXIT_FAILED;
     }
     report
-}
-
-/// Explains the error from a server that lacks this RPC, and is therefore not an Almadia member.
-pub fn explained(reason: &str) -> String {
-    if reason.contains("unknown service") || reason.contains("unknown method") {
-        return "this server does not support fault injection: it is not Almadia, or it is an older release"
-            .to_owned();
-    }
-    reason.to_owned()
 }
 
 #[cfg(test)]
@@ -269,7 +242,6 @@ mod tests {
         let asked = |answer| EndpointResponse {
             address: crate::global::address("h:1", &Default::default()).expect("valid"),
             answer,
-            refusal: None,
             took: Duration::ZERO,
         };
         let cut = FaultsResponse {
@@ -277,10 +249,11 @@ mod tests {
             cut_from: vec![0xb],
             ..FaultsResponse::default()
         };
-        let answers = [
+        let mut answers = [
             asked(Ok(cut)),
-            asked(Err("unknown service almadia.v1.Admin".to_owned())),
+            asked(Err((&tonic::Status::unimplemented("")).into())),
         ];
+        request::explain_unsupported(&mut answers);
         let report = render(&members.iter().collect::<Vec<_>>(), &answers, &members);
         let expected = "\
 MEMBER     ALLOWED  CUT OFF FROM  ERROR

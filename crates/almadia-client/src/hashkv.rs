@@ -9,10 +9,11 @@ use almadia_proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 use serde_json::{Value, json};
 use tonic::Code;
 
+use super::broadcast::{self, EndpointResponse};
 use super::cluster::{Cluster, patient_request};
 use super::error::{CommandError, EXIT_FAILED, EXIT_OK};
 use super::etcdctl::PrintableResponse;
-use super::fan_out::{self, EndpointResponse, FanOutArguments};
+use super::fan_out::{self, FanOutArguments};
 use super::global::{Address, Output};
 use super::output::{Report, table};
 
@@ -43,13 +44,13 @@ pub async fn run(
 ) -> Result<Report, CommandError> {
     let revision = arguments.rev;
     let addresses = fan_out::addresses(&arguments.each, cluster).await?;
-    let asked = fan_out::ask_as(cluster, addresses, move |channel| async move {
+    let asked = broadcast::ask_as(cluster, addresses, move |channel| async move {
         MaintenanceClient::new(channel)
             .hash_kv(patient_request(HashKvRequest { revision }))
             .await
     })
     .await;
-    fan_out::somebody_unless_etcdctl(&asked)?;
+    broadcast::somebody_unless_etcdctl(&asked)?;
     let answer = PrintableResponse::Hashes(asked.iter().filter_map(EndpointResponse::shown).collect());
     let is_compared = !matches!(output, Output::Etcdctl(_)) && asked.len() > 1;
     let etcd = if is_compared {
@@ -78,13 +79,12 @@ async fn etcd_endpoints(asked: &[EndpointResponse<HashKvResponse>], cluster: &Cl
     if BTreeSet::from_iter(clusters).len() < 2 {
         return Vec::new();
     }
-    let probed = fan_out::ask_as(cluster, fan_out::responders(asked), |channel| async move {
+    let probed = broadcast::ask_as(cluster, broadcast::responders(asked), |channel| async move {
         AdminClient::new(channel).cluster(ClusterRequest {}).await
     });
-    let etcd = probed
-        .await
-        .into_iter()
-        .filter(|probed| probed.refusal == Some(Code::Unimplemented));
+    let etcd = probed.await.into_iter().filter(
+        |probed| matches!(&probed.answer, Err(failure) if failure.refusal == Some(Code::Unimplemented)),
+    );
     etcd.map(|probed| probed.address).collect()
 }
 
@@ -107,7 +107,7 @@ fn render(asked: &[EndpointResponse<HashKvResponse>], asked_for: i64, etcd: &[Ad
                 answer.compact_revision.to_string(),
                 String::new(),
             ]),
-            Err(reason) => row.extend([String::new(), String::new(), String::new(), reason.clone()]),
+            Err(reason) => row.extend([String::new(), String::new(), String::new(), reason.to_string()]),
         }
         row
     };
@@ -118,12 +118,12 @@ fn render(asked: &[EndpointResponse<HashKvResponse>], asked_for: i64, etcd: &[Ad
             "revision": reaches(answer, asked_for),
             "compact_revision": answer.compact_revision,
         }),
-        Err(reason) => json!({ "endpoint": asked.address.authority, "error": reason }),
+        Err(reason) => json!({ "endpoint": asked.address.authority, "error": reason.message }),
     };
     let rows: Vec<Vec<String>> = asked.iter().map(row).collect();
     let members: Vec<Value> = asked.iter().map(json).collect();
     let (is_different, is_comparable) = compare(asked, asked_for, etcd);
-    let is_mixed = (1..fan_out::responders(asked).len()).contains(&etcd.len());
+    let is_mixed = (1..broadcast::responders(asked).len()).contains(&etcd.len());
     let mut text = table(&["ENDPOINT", "HASH", "REVISION", "COMPACTED", "ERROR"], &rows);
     if is_different {
         text.push_str("DIFFERENT\n");
@@ -183,7 +183,6 @@ mod tests {
                     compact_revision: *compact_revision,
                     ..Default::default()
                 }),
-                refusal: None,
                 took: Duration::ZERO,
             })
             .collect();

@@ -5,20 +5,24 @@
 use std::time::Duration;
 
 use almadia_proto::almadia_v1::ClusterFacts;
+use almadia_proto::almadia_v1::FailureCause;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::{AlarmMember, RangeRequest, RangeResponse};
+use almadia_proto::internal::ServerError;
 use serde_json::{Value, json};
 use tonic::{Response, Status};
 
+use super::broadcast::{self, EndpointResponse};
 use super::cluster::{Cluster, patient_request};
 use super::defrag::took;
 use super::dialect::is_called_etcdctl;
 use super::error::{CommandError, EXIT_FAILED, EXIT_OK};
 use super::etcdctl::{EtcdctlFormat, Health, Kind, PrintableResponse};
-use super::fan_out::{self, EndpointResponse, FanOutArguments};
+use super::fan_out::{self, FanOutArguments};
 use super::global::Output;
 use super::login::Connection;
 use super::output::{Report, table};
+use super::request_failure::RequestFailure;
 use super::{alarm, diagnosis, members, status_cluster};
 
 pub use crate::released::health::run;
@@ -53,11 +57,12 @@ pub async fn run_as(
     cluster: &Cluster,
 ) -> Result<Report, CommandError> {
     let addresses = fan_out::addresses(&arguments.each, cluster).await?;
-    let mut asked = fan_out::ask_as(cluster, addresses, read_key).await;
+    let mut asked = broadcast::ask_as(cluster, addresses, read_key).await;
     crate::witness_probe::explain_all(&mut asked).await;
-    fan_out::somebody_unless_etcdctl(&asked).map_err(|error| match error {
+    let cause = broadcast::main_failure(&asked).map(|failure| failure.cause);
+    broadcast::somebody_unless_etcdctl(&asked).map_err(|error| match error {
         // The read waits for a quorum, so the endpoint may well be right.
-        CommandError::Unreachable { endpoints, reason } if reason.starts_with(crate::dial::NO_RESPONSE) => {
+        CommandError::Unreachable { endpoints, reason } if cause == Some(FailureCause::Timeout) => {
             CommandError::NotServed { endpoints, reason }
         }
         other => other,
@@ -86,7 +91,7 @@ pub async fn run_as(
 
 /// Gathers the facts for warnings. The probe of one member asks nothing about the others.
 async fn facts(asked: &[EndpointResponse<RangeResponse>], cluster: &Cluster) -> ClusterFacts {
-    let (serving, mut listed, mut leader_view) = (fan_out::responders(asked), Vec::new(), None);
+    let (serving, mut listed, mut leader_view) = (broadcast::responders(asked), Vec::new(), None);
     if asked.len() > 1 && !serving.is_empty() {
         let serving = cluster.at(serving).with_attempt_max(FACTS_MAX, FACTS_MAX);
         let (list, view) = tokio::join!(members::list(&serving, false), status_cluster::ask(&serving));
@@ -102,7 +107,7 @@ async fn read_key(connection: Connection) -> Result<Response<RangeResponse>, Sta
     };
     match KvClient::new(connection).range(patient_request(message)).await {
         // The error "permission denied" also proves that a majority responded.
-        Err(status) if !status.message().ends_with("permission denied") => Err(status),
+        Err(status) if !ServerError::PermissionDenied.matches(status.message()) => Err(status),
         _ => Ok(Response::new(RangeResponse::default())),
     }
 }
@@ -127,7 +132,7 @@ async fn alarms(
     match alarms {
         Err(_) if is_called_etcdctl() => {
             for asked in &mut serving {
-                asked.answer = Err("Unable to fetch the alarm list".to_owned());
+                asked.answer = Err(RequestFailure::other("Unable to fetch the alarm list"));
             }
             Ok(Vec::new())
         }
@@ -145,7 +150,7 @@ fn healths(asked: &[EndpointResponse<RangeResponse>], alarms: &[AlarmMember]) ->
         endpoint: asked.address.given.clone(),
         took: asked.took,
         error: match &asked.answer {
-            Err(reason) => reason.clone(),
+            Err(reason) => reason.to_string(),
             Ok(_) if alarms.is_empty() => String::new(),
             Ok(_) => format!("Active Alarm(s): {raised}"),
         },
@@ -159,7 +164,7 @@ fn render(asked: &[EndpointResponse<RangeResponse>], alarms: &[AlarmMember]) -> 
             asked.address.authority.clone(),
             if asked.answer.is_ok() { "yes" } else { "no" }.to_owned(),
             took(asked.took),
-            asked.answer.as_ref().err().cloned().unwrap_or_default(),
+            asked.error().unwrap_or_default().to_owned(),
         ]
     };
     let json = |asked: &EndpointResponse<RangeResponse>| {
@@ -167,7 +172,7 @@ fn render(asked: &[EndpointResponse<RangeResponse>], alarms: &[AlarmMember]) -> 
             "endpoint": asked.address.authority,
             "healthy": asked.answer.is_ok(),
             "took_ms": asked.took.as_secs_f64() * 1000.0,
-            "error": asked.answer.as_ref().err(),
+            "error": asked.error(),
         })
     };
     let rows: Vec<Vec<String>> = asked.iter().map(row).collect();
@@ -202,7 +207,6 @@ mod tests {
         let asked = |answer| EndpointResponse {
             address: address("h:1", &crate::tls::Security::default()).expect("valid"),
             answer,
-            refusal: None,
             took: Duration::from_millis(2),
         };
         let well = render(&[asked(Ok(RangeResponse::default()))], &[]);
@@ -213,7 +217,7 @@ mod tests {
         let ill = render(
             &[
                 asked(Ok(RangeResponse::default())),
-                asked(Err("no leader".to_owned())),
+                asked(Err(RequestFailure::other("no leader"))),
             ],
             &[],
         );

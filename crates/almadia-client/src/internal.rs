@@ -1,3 +1,6 @@
 //! Exports items for the other crates of this workspace, without a compatibility promise.
 
+pub use crate::broadcast::{EndpointResponse, statuses};
+pub use crate::fault::request::inject_fault;
 pub use crate::migrate::command::{MigrateArguments, migrate};
+pub use crate::request_failure::RequestFailure;

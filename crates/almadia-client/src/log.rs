@@ -126,7 +126,9 @@ async fn whole_log(
         ..MemberLog::default()
     };
     let connected = async {
-        let channel = when_serving(address, timeout).await?;
+        let channel = when_serving(address, timeout)
+            .await
+            .map_err(|failure| failure.message)?;
         let logged_in = tokio::time::timeout(timeout, login::connection(login, &channel)).await;
         let logged_in = logged_in.map_err(|_| "timed out waiting for a response".to_owned())?;
         logged_in.map_err(|status| status.message().to_owned())

@@ -8,6 +8,7 @@ use std::sync::Mutex;
 
 use almadia_proto::etcdserverpb::AuthenticateRequest;
 use almadia_proto::etcdserverpb::auth_client::AuthClient;
+use almadia_proto::internal::ServerError;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -273,17 +274,14 @@ pub fn without_user(endpoint: &str) -> String {
 
 /// Whether a new login is needed: the token expired, users or roles changed, or authentication was just enabled.
 pub fn is_outdated(message: &str) -> bool {
-    [
-        "invalid auth token",
-        "revision of auth store is old",
-        "user name is empty",
-    ]
-    .iter()
-    .any(|text| message.ends_with(text))
+    use ServerError::{AuthRevisionOld, InvalidToken, LoginRequired};
+    [InvalidToken, AuthRevisionOld, LoginRequired]
+        .iter()
+        .any(|error| error.matches(message))
 }
 
 fn is_switched_off(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition && status.message().ends_with("authentication is not enabled")
+    status.code() == Code::FailedPrecondition && ServerError::AuthDisabled.matches(status.message())
 }
 
 #[cfg(test)]

@@ -4,15 +4,14 @@ use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{MoveLeaderRequest, ResponseHeader, StatusResponse};
 use serde_json::json;
 
+use super::broadcast::{self, EndpointResponse};
 use super::cluster::{Cluster, request};
 use super::error::CommandError;
 use super::etcdctl::PrintableResponse;
-use super::fan_out::{self, EndpointResponse};
 use super::global::Address;
 use super::member::find;
 use super::members;
 use super::output::Report;
-use super::status;
 
 /// The arguments of `almadia move-leader`.
 #[derive(Clone, Debug, clap::Args)]
@@ -32,13 +31,13 @@ pub struct MoveLeaderArguments {
 pub async fn run(arguments: &MoveLeaderArguments, cluster: &Cluster) -> Result<Report, CommandError> {
     let members = members::list(cluster, false).await?;
     let target = find(&members, &arguments.member)?;
-    let statuses = status::ask_as(
+    let statuses = broadcast::statuses(
         members::client_addresses(&members, cluster.security()),
         cluster.timeout(),
         cluster.login(),
     )
     .await;
-    fan_out::somebody(&statuses)?;
+    broadcast::somebody(&statuses)?;
     let Some((leader, address)) = statuses.iter().find_map(leads) else {
         return Err(CommandError::failed(
             "cannot transfer leadership: none of the reachable members is the leader; run 'almadia status \
@@ -78,7 +77,7 @@ pub async fn ask(
     target_id: u64,
     cluster: &Cluster,
 ) -> Result<Option<ResponseHeader>, CommandError> {
-    let asked = fan_out::ask_as(cluster, vec![leader], move |channel| async move {
+    let asked = broadcast::ask_as(cluster, vec![leader], move |channel| async move {
         MaintenanceClient::new(channel)
             .move_leader(request(MoveLeaderRequest { target_id }))
             .await

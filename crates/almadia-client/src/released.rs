@@ -1,5 +1,6 @@
 //! Adapts the items of earlier releases to the current ones.
 
+pub mod fan_out;
 pub mod migrate;
 
 pub use crate::parse as read;

@@ -9,9 +9,9 @@ use almadia_proto::message;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use super::broadcast;
 use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
-use super::fan_out;
 use super::global::Address;
 use super::output::{Report, format_time};
 use super::usage_output::{bytes, explain, name, named};
@@ -195,7 +195,7 @@ pub async fn status(cluster: &Cluster) -> Result<RetentionStatus, CommandError> 
 
 /// Adds the reach of undo to the report of `almadia status`, from the member that has the least.
 pub(crate) async fn add_reach(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>) {
-    let asked = fan_out::ask_as(cluster, addresses, |channel| async move {
+    let asked = broadcast::ask_as(cluster, addresses, |channel| async move {
         RetentionClient::new(channel)
             .get(message!(RetentionGetRequest { serializable: true }))
             .await

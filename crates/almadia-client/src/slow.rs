@@ -8,15 +8,15 @@ use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::{SlowRequest, SlowResponse};
 use serde_json::{Value, json};
 
+use super::broadcast;
 use super::cluster::Cluster;
-use super::fan_out;
 use super::global::Address;
 use super::output::Report;
 use super::text::ago;
 
 /// Queries these members and appends their results to the report.
 pub async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>) {
-    let asked = fan_out::ask_as(cluster, addresses, |channel| async move {
+    let asked = broadcast::ask_as(cluster, addresses, |channel| async move {
         AdminClient::new(channel).slow(SlowRequest {}).await
     });
     for asked in asked.await {

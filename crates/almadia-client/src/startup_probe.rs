@@ -5,13 +5,14 @@
 use std::io;
 use std::time::Duration;
 
-use almadia_identity::NOT_YET;
+use almadia_proto::internal::{ServerError, failure_cause};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::global::Address;
+use crate::request_failure::RequestFailure;
 
 /// Delay before probing, within which a ready member would have responded.
 const SILENCE: Duration = Duration::from_millis(300);
@@ -21,7 +22,7 @@ const ANSWER_BYTES_MAX: u64 = 16 * 1024;
 
 /// Returns why a member is not ready, or `None` if it is ready or unreachable. Waits briefly first, so that a ready
 /// member can respond to other requests.
-pub async fn why(address: &Address) -> Option<String> {
+pub async fn why(address: &Address) -> Option<RequestFailure> {
     sleep(SILENCE).await;
     reason(&get(address, "/readyz", ANSWER_BYTES_MAX).await?)
 }
@@ -83,23 +84,28 @@ async fn ask<IO: AsyncRead + AsyncWrite + Unpin>(
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
-fn reason(answer: &str) -> Option<String> {
+fn reason(answer: &str) -> Option<RequestFailure> {
     let (_, body) = answer.split_once("\r\n\r\n")?;
-    let line = body.strip_prefix(NOT_YET)?.lines().next()?;
-    Some(format!("{NOT_YET}{line}"))
+    let line = body
+        .lines()
+        .next()
+        .filter(|line| ServerError::Starting.matches(line))?;
+    Some(RequestFailure::new(failure_cause(line), line))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use almadia_identity::NOT_YET;
 
     #[test]
     fn only_starting_member_reports_reason() {
         let head = "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 9\r\n\r\n";
-        let told = reason(&format!("{head}{NOT_YET}a is silent\n"));
-        assert_eq!(told, Some(format!("{NOT_YET}a is silent")));
+        let failure = reason(&format!("{head}{NOT_YET}a is silent\n")).unwrap();
+        assert_eq!(failure.message, format!("{NOT_YET}a is silent"));
+        assert!(failure.is_from_running_member());
         for other in ["", "no HTTP", head, &format!("{head}[-]leader failed\n")] {
-            assert_eq!(reason(other), None, "{other:?}");
+            assert!(reason(other).is_none(), "{other:?}");
         }
     }
 }

@@ -1,21 +1,18 @@
 //! Shows the status of each member: `almadia status`.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use almadia_identity::NOT_YET;
-use almadia_proto::almadia_v1::ClusterFacts;
-use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use almadia_proto::etcdserverpb::{Member, StatusRequest, StatusResponse};
+use almadia_proto::almadia_v1::{ClusterFacts, FailureCause};
+use almadia_proto::etcdserverpb::{Member, StatusResponse};
 use serde_json::{Value, json};
 
+use super::broadcast::{self, EndpointResponse};
 use super::cluster::Cluster;
 use super::diagnosis;
 use super::error::{CommandError, EXIT_FAILED};
 use super::etcdctl::PrintableResponse;
-use super::fan_out::{self, EndpointResponse, FanOutArguments};
+use super::fan_out::FanOutArguments;
 use super::global::Address;
-use super::login::Login;
 use super::members;
 use super::output::{Report, size, tell_line};
 use super::slow;
@@ -25,11 +22,12 @@ use super::status_health;
 use super::status_table;
 use super::witness_probe;
 
+pub use crate::released::fan_out::status::{MemberStatus, ask, ask_as};
+
 const LOGIN_FAILED: &str = "the member is running, but no login has succeeded; a password login needs a quorum, unlike \
                             a client certificate";
 
-/// The status response from one endpoint.
-pub type MemberStatus = EndpointResponse<StatusResponse>;
+type EndpointStatus = EndpointResponse<StatusResponse>;
 
 /// The arguments of `almadia status`.
 #[derive(Clone, Debug, clap::Args)]
@@ -76,22 +74,26 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
         given
     };
     let mut statuses = ask_or_hear(addresses, cluster).await;
-    for status in statuses
+    for failure in statuses
         .iter_mut()
-        .filter(|status| is_locked_out && status.refusal.is_some())
+        .filter_map(|status| status.answer.as_mut().err())
     {
-        status.answer = Err(LOGIN_FAILED.to_owned());
+        if is_locked_out && failure.refusal.is_some() {
+            (failure.cause, failure.message) = (FailureCause::NoLeader, LOGIN_FAILED.to_owned());
+        }
     }
     witness_probe::explain_all(&mut statuses).await;
-    let answered = fan_out::responders(&statuses);
-    let told = match fan_out::somebody(&statuses) {
+    let answered = broadcast::responders(&statuses);
+    let mut failures = statuses.iter().filter_map(|status| status.answer.as_ref().err());
+    let is_running = failures.any(|failure| failure.is_from_running_member());
+    let told = match broadcast::somebody(&statuses) {
         // A member that is stalled or cut off would report that there is no leader.
         Ok(()) => match leader_address(&statuses) {
             Some(leader) => status_cluster::ask(&cluster.at(vec![leader.clone()])).await,
             None => status_cluster::ask(&cluster.at(answered.clone())).await,
         },
         // They run, and report why they do not serve.
-        Err(_) if statuses.iter().any(is_running) => None,
+        Err(_) if is_running => None,
         // Its report has a line for each endpoint.
         Err(_) if crate::dialect::is_called_etcdctl() => None,
         Err(error) => return Err(error),
@@ -116,17 +118,16 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
 }
 
 /// Requests all statuses concurrently. A member that is still waiting for its cluster reports the reason instead.
-async fn ask_or_hear(addresses: Vec<Address>, cluster: &Cluster) -> Vec<MemberStatus> {
+async fn ask_or_hear(addresses: Vec<Address>, cluster: &Cluster) -> Vec<EndpointStatus> {
     let ask = |address: Address| {
-        let asked = ask_as(vec![address.clone()], cluster.timeout(), cluster.login());
+        let asked = broadcast::statuses(vec![address.clone()], cluster.timeout(), cluster.login());
         tokio::spawn(async move {
             let began = Instant::now();
             tokio::select! {
                 mut asked = asked => asked.pop().expect("one was asked"),
-                Some(reason) = startup_probe::why(&address) => MemberStatus {
+                Some(reason) = startup_probe::why(&address) => EndpointStatus {
                     address: address.clone(),
                     answer: Err(reason),
-                    refusal: None,
                     took: began.elapsed(),
                 },
             }
@@ -141,7 +142,7 @@ async fn ask_or_hear(addresses: Vec<Address>, cluster: &Cluster) -> Vec<MemberSt
 }
 
 /// The address of the member that reports itself as leader of the highest term.
-fn leader_address(statuses: &[MemberStatus]) -> Option<&Address> {
+fn leader_address(statuses: &[EndpointStatus]) -> Option<&Address> {
     let leaders = statuses.iter().filter_map(|status| {
         let answer = status.answer.as_ref().ok()?;
         (role(answer) == "leader").then_some((answer.raft_term, &status.address))
@@ -149,31 +150,8 @@ fn leader_address(statuses: &[MemberStatus]) -> Option<&Address> {
     leaders.max_by_key(|(term, _)| *term).map(|(_, address)| address)
 }
 
-/// Whether the error comes from a member that is starting, has no leader, or is catching up with it.
-fn is_running(status: &MemberStatus) -> bool {
-    matches!(&status.answer, Err(reason) if reason.starts_with(NOT_YET) || reason == LOGIN_FAILED
-        || witness_probe::is_explained(reason) || reason.ends_with("leader"))
-}
-
-/// Requests the status of all addresses concurrently, and returns the responses in the same order.
-pub async fn ask(addresses: Vec<Address>, timeout: Duration) -> Vec<MemberStatus> {
-    ask_as(addresses, timeout, None).await
-}
-
-/// Requests the status of all addresses concurrently, with credentials.
-pub async fn ask_as(
-    addresses: Vec<Address>,
-    timeout: Duration,
-    login: Option<Arc<Login>>,
-) -> Vec<MemberStatus> {
-    fan_out::ask(addresses, timeout, login, |channel| async move {
-        MaintenanceClient::new(channel).status(StatusRequest {}).await
-    })
-    .await
-}
-
 fn render(
-    statuses: &[MemberStatus],
+    statuses: &[EndpointStatus],
     members: &[Member],
     facts: &ClusterFacts,
     width: Option<usize>,
@@ -246,14 +224,14 @@ fn lag(answer: &StatusResponse, newest: u64) -> u64 {
     newest.saturating_sub(answer.raft_applied_index)
 }
 
-fn row(status: &MemberStatus, members: &[Member], newest: u64) -> Vec<String> {
+fn row(status: &EndpointStatus, members: &[Member], newest: u64) -> Vec<String> {
     let endpoint = status.address.authority.clone();
     let answer = match &status.answer {
         Ok(answer) => answer,
         Err(reason) => {
             let mut row = vec![endpoint];
             row.resize(13, String::new());
-            row.push(reason.clone());
+            row.push(reason.to_string());
             return row;
         }
     };
@@ -280,10 +258,10 @@ fn row(status: &MemberStatus, members: &[Member], newest: u64) -> Vec<String> {
     ]
 }
 
-fn status_json(status: &MemberStatus, members: &[Member], newest: u64) -> Value {
+fn status_json(status: &EndpointStatus, members: &[Member], newest: u64) -> Value {
     let endpoint = &status.address.authority;
     match &status.answer {
-        Err(reason) => json!({ "endpoint": endpoint, "error": reason }),
+        Err(reason) => json!({ "endpoint": endpoint, "error": reason.message }),
         Ok(answer) => json!({
             "endpoint": endpoint,
             "name": name_of(member_id(answer), members),
@@ -311,7 +289,9 @@ fn status_json(status: &MemberStatus, members: &[Member], newest: u64) -> Value 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request_failure::RequestFailure;
     use almadia_proto::etcdserverpb::ResponseHeader;
+    use std::time::Duration;
 
     #[test]
     fn formats_member_statuses() {
@@ -338,16 +318,14 @@ mod tests {
             ..StatusResponse::default()
         };
         let statuses = [
-            MemberStatus {
+            EndpointStatus {
                 address: address("h:1"),
                 answer: Ok(answer),
-                refusal: None,
                 took: Duration::ZERO,
             },
-            MemberStatus {
+            EndpointStatus {
                 address: address("h:2"),
-                answer: Err("connection refused".to_owned()),
-                refusal: None,
+                answer: Err(RequestFailure::other("connection refused")),
                 took: Duration::ZERO,
             },
         ];

@@ -8,9 +8,10 @@ use almadia_proto::almadia_v1::MemberHealthRequest;
 use almadia_proto::almadia_v1::member_health_client::MemberHealthClient;
 use futures_util::future::join_all;
 
+use crate::broadcast::EndpointResponse;
 use crate::cluster::{Cluster, RetryPolicy};
-use crate::fan_out::EndpointResponse;
 use crate::global::Address;
+use crate::request_failure::RequestFailure;
 use crate::startup_probe;
 
 /// The longest delay of an error. After it, the error lacks the explanation.
@@ -31,20 +32,16 @@ pub(crate) async fn is_configured(cluster: &Cluster) -> bool {
 }
 
 /// Appends the awaited peer, if any, to a member's error.
-pub(crate) async fn explain(address: &Address, error: &mut String) {
+pub(crate) async fn explain(address: &Address, failure: &mut RequestFailure) {
     let probe = Box::pin(startup_probe::get(address, "/readyz/witness", RESPONSE_BYTES_MAX));
     if let Ok(Some(response)) = tokio::time::timeout(PROBE_MAX, probe).await
         && let Some(reason) = response
             .lines()
             .find_map(|line| line.strip_prefix("[-]witness failed: "))
     {
-        *error = format!("{error} ({})", crate::output::without_controls(reason));
+        failure.awaits_peer = true;
+        failure.message = format!("{failure} ({})", crate::output::without_controls(reason));
     }
-}
-
-/// Returns whether [`explain`] has added to this error.
-pub(crate) fn is_explained(error: &str) -> bool {
-    error.contains(" (waiting for ")
 }
 
 /// Applies [`explain`] to every error if no member has responded.

@@ -2,9 +2,9 @@
 //!
 //! Unlike the rules, it needs evidence of health: a member about which nothing is known does not count.
 
-use almadia_proto::almadia_v1::ClusterFacts;
+use almadia_proto::almadia_v1::{ClusterFacts, FailureCause};
 
-use crate::facts::{ClusterState, MemberState, Presence, names};
+use crate::facts::{ClusterState, MemberState, Presence, inspection_error_cause, names};
 use crate::finding::Finding;
 use crate::text::without_controls;
 
@@ -77,7 +77,7 @@ fn judge(
     let (healthy, unhealthy): (Vec<_>, Vec<_>) = others.partition(|member| {
         member.is_working()
             && member.has_leader().is_some()
-            && !member.facts.inspection_error.contains("timed out")
+            && inspection_error_cause(member.facts) != FailureCause::Timeout
             && member.metric("almadia_recovered") != Some(0.0)
             && !impaired.contains(&&member.id)
     });

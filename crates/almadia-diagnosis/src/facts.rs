@@ -1,15 +1,11 @@
 //! Combines the available sources into each member's state, and counts the quorum.
 
-use almadia_proto::almadia_v1::{ClusterFacts, ClusterMember, ClusterResponse, LinkTest, MemberFacts};
+use almadia_proto::almadia_v1::{
+    ClusterFacts, ClusterMember, ClusterResponse, FailureCause, LinkTest, MemberFacts,
+};
+use almadia_proto::internal::{failure_cause, unexpected_member_name};
 
 use crate::metrics::samples;
-
-/// The part of its startup message by which every release says that it has no data, and has found a cluster.
-const AWAITS_ADMISSION: &str = "waiting to be added to that cluster";
-/// The part that all startup messages have.
-const STARTING: &str = "does not serve yet";
-/// In a handshake error, this precedes the ID and the name of an unexpected member.
-const FOUND_INSTEAD: &str = ", found member ";
 
 const HAS_LEADER: &str = "etcd_server_has_leader";
 
@@ -66,6 +62,22 @@ pub fn member_id(facts: &MemberFacts) -> Option<u64> {
     health
         .or_else(|| Some(facts.status.as_ref()?.header?.member_id))
         .or_else(|| u64::from_str_radix(samples(facts, "etcd_server_id").next()?.label(), 16).ok())
+}
+
+pub(crate) fn error_cause(facts: &MemberFacts) -> FailureCause {
+    recorded_cause(facts.error_cause(), &facts.error)
+}
+
+pub(crate) fn inspection_error_cause(facts: &MemberFacts) -> FailureCause {
+    recorded_cause(facts.inspection_error_cause(), &facts.inspection_error)
+}
+
+/// Falls back to the message for the facts of an earlier release.
+fn recorded_cause(cause: FailureCause, message: &str) -> FailureCause {
+    match cause {
+        FailureCause::Unspecified => failure_cause(message),
+        cause => cause,
+    }
 }
 
 fn quorum_of(voter_count: usize) -> usize {
@@ -216,10 +228,8 @@ fn presence(cluster: &ClusterFacts, facts: &MemberFacts, id: u64, seen: Option<&
     let errors = Vec::from_iter(links.filter(|link| link.peer_id == id).map(|link| &link.error));
     let name = facts.member.as_ref().map_or("", |member| &member.name);
     // A member gets a new ID only with a new data directory.
-    let mut found = errors
-        .iter()
-        .filter_map(|error| error.split_once(FOUND_INSTEAD)?.1.split_once(' '));
-    let is_empty = facts.error.contains(AWAITS_ADMISSION) || found.any(|(_, found)| found == name);
+    let mut found = errors.iter().filter_map(|error| unexpected_member_name(error));
+    let is_empty = error_cause(facts) == FailureCause::AwaitsAdmission || found.any(|found| found == name);
     // A member that has never published its name is new, and has lost nothing.
     let has_started_before = !name.is_empty();
     // The leader takes a moment to notice a failure, so a link test is the better evidence.
@@ -231,7 +241,7 @@ fn presence(cluster: &ClusterFacts, facts: &MemberFacts, id: u64, seen: Option<&
         Presence::Running
     } else if is_empty && has_started_before {
         Presence::Wiped
-    } else if is_empty || facts.error.contains(STARTING) {
+    } else if is_empty || error_cause(facts) == FailureCause::Starting {
         Presence::Starting
     } else if is_reached {
         Presence::Running

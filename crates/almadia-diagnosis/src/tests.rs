@@ -3,8 +3,8 @@
 use std::sync::LazyLock;
 
 use almadia_proto::almadia_v1::{
-    Activity, ClusterFacts, ClusterMember, ClusterResponse, HostFacts, LinkTest, LookupFailure, MemberEvent,
-    MemberFacts, MemberHealthResponse, TopResponse,
+    Activity, ClusterFacts, ClusterMember, ClusterResponse, FailureCause, HostFacts, LinkTest, LookupFailure,
+    MemberEvent, MemberFacts, MemberHealthResponse, TopResponse,
 };
 use almadia_proto::etcdserverpb::Member;
 use almadia_proto::message;
@@ -247,6 +247,39 @@ fn quorum_never_relies_on_a_member_that_did_not_report() {
     facts.members[2].error = "no route".to_owned();
     check(&facts, "endpoint_unreachable:c?", "c");
     assert!(can_stop(&facts, &[], "x").unwrap_err().ends_with("a, b, c"));
+}
+
+#[test]
+fn message_counts_only_without_a_recorded_cause() {
+    for (cause, message, is_safe) in [
+        (FailureCause::Timeout, "too slow", false),
+        (FailureCause::Other, "timed out", true),
+        (
+            FailureCause::Unspecified,
+            "timed out waiting for a response",
+            false,
+        ),
+    ] {
+        let mut facts = healthy();
+        facts.members[2].inspection_error = message.to_owned();
+        facts.members[2].set_inspection_error_cause(cause);
+        assert_eq!(can_stop(&facts, &[], "a").unwrap().is_safe, is_safe, "{cause:?}");
+    }
+    let starting = "this member does not serve yet: loading";
+    for (cause, message, kind) in [
+        (FailureCause::Starting, "loading", "member_waits"),
+        (FailureCause::Other, starting, "member_down"),
+        (FailureCause::Unspecified, starting, "member_waits"),
+    ] {
+        let mut facts = healthy();
+        stop(&mut facts, 2, "refused");
+        facts.members[2].error = message.to_owned();
+        facts.members[2].set_error_cause(cause);
+        assert!(
+            findings(&facts).iter().any(|finding| finding.kind == kind),
+            "{cause:?}"
+        );
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use almadia_metrics::MetricsWriter;
 
-/// Error message prefix used while the member is starting. `almadia status` matches on it.
+/// Error message prefix used while the member is starting. Released clients match on it, so it must not change.
 pub const NOT_YET: &str = "this member does not serve yet: ";
 
 /// The lifecycle phase of a member.

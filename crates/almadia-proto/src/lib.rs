@@ -4,6 +4,9 @@
 //! workspace, so a client can use it without the server.
 
 pub mod descriptors;
+mod error_text;
+#[doc(hidden)]
+pub mod internal;
 pub mod password;
 pub mod quota_preset;
 mod secrets;

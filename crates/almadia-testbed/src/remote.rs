@@ -3,8 +3,8 @@
 use crate::client::MemberClient;
 use crate::writers::WriteHistory;
 use almadia_client::global::{Address, address};
+use almadia_client::internal::statuses;
 use almadia_client::login::Login;
-use almadia_client::status;
 use almadia_client::tls::Security;
 use almadia_proto::etcdserverpb::StatusResponse;
 use std::sync::Arc;
@@ -75,8 +75,11 @@ impl RemoteCluster {
     /// Fetches the status of all members concurrently.
     pub async fn statuses(&self) -> Statuses {
         let addresses = self.members.iter().map(|(_, address)| address.clone()).collect();
-        let asked = status::ask_as(addresses, self.ask_max, self.login.clone()).await;
-        asked.into_iter().map(|asked| asked.answer).collect()
+        let asked = statuses(addresses, self.ask_max, self.login.clone()).await;
+        asked
+            .into_iter()
+            .map(|asked| asked.answer.map_err(|failure| failure.message))
+            .collect()
     }
 
     /// Polls the members' statuses until `found` returns a value.

@@ -15,6 +15,7 @@ use almadia_proto::etcdserverpb::request_op::Request;
 use almadia_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
+use almadia_proto::internal::ServerError;
 use almadia_proto::password::password_in;
 use almadia_witness::StoredValue;
 use bytes::Bytes;
@@ -101,7 +102,7 @@ impl EtcdBackend {
             }
         }
         match error.into_cause() {
-            cause if cause.ends_with("permission denied") => {
+            cause if ServerError::PermissionDenied.matches(&cause) => {
                 format!(
                     "{cause}; the user of --witness-user or --witness-cert needs readwrite on the prefix {}/",
                     self.prefix

@@ -2,6 +2,8 @@
 
 pub mod completions;
 #[cfg(test)]
+mod error_text_tests;
+#[cfg(test)]
 mod reference_page;
 mod released;
 pub mod renew_secrets;

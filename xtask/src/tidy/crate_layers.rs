@@ -70,7 +70,7 @@ const GRANTED_TO_TESTS: &[Row] = &[
     ("store", "model"),
     ("member", "test-cluster"),
     ("etcd", "consensus test-cluster test-server"),
-    ("almadia", "model sim test-server"),
+    ("almadia", "model proto sim test-server"),
 ];
 
 /// Libraries that only some crates may import, with the reason.

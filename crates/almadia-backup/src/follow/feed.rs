@@ -76,7 +76,7 @@ impl<'a> ChangeFeed<'a> {
             let before = self.end;
             match self.read(true, stall_max.advance()).await {
                 Ok(()) => {}
-                Err(SourceError::Discontinued(reason)) => return reason,
+                Err(SourceError::Discontinued(reason) | SourceError::EventsDropped(reason)) => return reason,
                 Err(SourceError::Failed(error)) => {
                     self.job.monitor.note_failure(MonitoredOperation::Read, &error)
                 }
@@ -105,7 +105,7 @@ impl<'a> ChangeFeed<'a> {
                 return self.read_etcd(etcd, follow, stall_max).await;
             }
             match self.read_stream(follow, stall_max).await {
-                Err(error) if error.has_dropped_events() => self.read_backlog(stall_max).await?,
+                Err(SourceError::EventsDropped(_)) => self.read_backlog(stall_max).await?,
                 outcome => return outcome,
             }
         }

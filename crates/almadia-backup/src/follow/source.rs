@@ -14,6 +14,7 @@ use almadia_proto::almadia_v1::history_client::HistoryClient;
 use almadia_proto::almadia_v1::{
     ChangesRequest, ChangesResponse, JournalEvent, RevisionAtRequest, RevisionAtResponse,
 };
+use almadia_proto::internal::ServerError;
 use almadia_proto::message;
 use bytes::Bytes;
 use tokio::time::timeout;
@@ -26,9 +27,6 @@ const ATTEMPT_MAX: Duration = Duration::from_millis(2500);
 
 /// Timeout between the responses of a stream that only re-reads history.
 const REREAD_SILENCE_MAX: Duration = Duration::from_secs(10);
-
-/// Substring of the error that a member returns when a requested journal event has been dropped.
-const DROPPED_EVENTS: &str = "the journal no longer has all events";
 
 /// A client for the History service of the archived cluster.
 pub(super) struct HistorySource {
@@ -43,6 +41,8 @@ pub(super) struct HistorySource {
 pub(super) enum SourceError {
     /// The cluster no longer has the changes needed to continue the archive. Contains the reason.
     Discontinued(String),
+    /// The journal has dropped a requested event. The revisions may still be available.
+    EventsDropped(String),
     /// A retryable failure.
     Failed(CommandError),
 }
@@ -60,12 +60,17 @@ impl From<CommandError> for SourceError {
             CommandError::Refused {
                 code: Code::OutOfRange,
                 message,
-            } => match message.contains("compacted") {
-                true => Self::compacted(),
-                false => Self::Discontinued(format!(
-                    "the cluster does not have the changes that follow the archive ({message})"
-                )),
-            },
+            } => {
+                let reason =
+                    format!("the cluster does not have the changes that follow the archive ({message})");
+                if ServerError::Compacted.matches(&message) {
+                    Self::compacted()
+                } else if ServerError::EventsDropped.matches(&message) {
+                    Self::EventsDropped(reason)
+                } else {
+                    Self::Discontinued(reason)
+                }
+            }
             error => Self::Failed(error),
         }
     }
@@ -74,11 +79,6 @@ impl From<CommandError> for SourceError {
 impl SourceError {
     pub(super) fn compacted() -> Self {
         Self::Discontinued("compaction has discarded changes that were not archived yet".to_owned())
-    }
-
-    /// Whether the journal has dropped a requested event. The revisions may still be available.
-    pub(super) fn has_dropped_events(&self) -> bool {
-        matches!(self, Self::Discontinued(reason) if reason.contains(DROPPED_EVENTS))
     }
 }
 
@@ -208,7 +208,7 @@ impl HistorySource {
             .reread(cluster_id, &self.excluded, revisions, sequence..=sequence)
             .await
         {
-            Err(error) if error.has_dropped_events() => {
+            Err(SourceError::EventsDropped(_)) => {
                 return self.check_times(cluster_id, end, witness).await;
             }
             outcome => outcome?,

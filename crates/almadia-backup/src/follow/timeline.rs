@@ -120,7 +120,7 @@ async fn try_open(job: &FollowJob<'_>, ended: Option<&EndedTimeline>) -> Result<
 fn continuation<T>(outcome: Result<T, SourceError>) -> Result<Result<T, String>, OpenError> {
     match outcome {
         Ok(value) => Ok(Ok(value)),
-        Err(SourceError::Discontinued(reason)) => Ok(Err(reason)),
+        Err(SourceError::Discontinued(reason) | SourceError::EventsDropped(reason)) => Ok(Err(reason)),
         Err(SourceError::Failed(error)) => Err(OpenError::Failed(MonitoredOperation::Read, error)),
     }
 }

@@ -4,6 +4,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use almadia_client::global::Address;
+use almadia_proto::internal::ServerError;
 
 use super::objects::PREFIX;
 use crate::engine::socket::{Socket, wait};
@@ -61,9 +62,9 @@ impl Dialer {
     }
 }
 
-/// Whether a failure has the gRPC code `Unauthenticated`, as after the expiry of a token.
+/// Whether the server has rejected the token, as it does after the token has expired.
 pub fn is_unauthenticated(failure: &str) -> bool {
-    failure.starts_with("gRPC code 16:")
+    ServerError::InvalidToken.matches(failure)
 }
 
 fn dial(

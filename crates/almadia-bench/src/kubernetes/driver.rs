@@ -7,6 +7,7 @@ use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
 use almadia_client::global::Output;
 use almadia_client::output::StdoutState;
+use almadia_proto::internal::ServerError;
 
 use super::check::WatchCheck;
 use super::dialer::is_unauthenticated;
@@ -285,7 +286,7 @@ impl RunState<'_> {
             // An earlier attempt, or the cluster itself, has compacted the revision.
             Err(reason)
                 if matches!(request.action, RequestOperation::Compact { .. })
-                    && reason.ends_with("compacted") => {}
+                    && ServerError::Compacted.matches(reason) => {}
             Err(reason) => {
                 self.measurements.record_error(reason);
                 self.retries.push_back((request, now + RETRY_PAUSE));

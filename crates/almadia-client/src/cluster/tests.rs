@@ -89,12 +89,16 @@ async fn response_counts_after_next_member_was_tried() {
 
 #[test]
 fn timeout_of_last_attempt_does_not_hide_the_cause() {
-    let unreachable: fn(String) -> AttemptFailure =
+    let unreachable: fn(RequestFailure) -> AttemptFailure =
         |reason| AttemptFailure::Dial(DialError::Unreachable(reason));
-    for (failure, timeout) in [(unreachable, NO_CONNECTION), (AttemptFailure::Next, NO_RESPONSE)] {
+    for (failure, timeout) in [
+        (unreachable, FailureCause::ConnectTimeout),
+        (AttemptFailure::Next, FailureCause::Timeout),
+    ] {
         let mut failures = CallFailures::default();
-        for reason in [timeout, "the cause", timeout] {
-            failures.record("a", failure(reason.to_owned())).unwrap();
+        let timeout = RequestFailure::new(timeout, "late");
+        for reason in [timeout.clone(), RequestFailure::other("the cause"), timeout] {
+            failures.record("a", failure(reason)).unwrap();
         }
         assert!(
             failures
@@ -102,5 +106,26 @@ fn timeout_of_last_attempt_does_not_hide_the_cause() {
                 .to_string()
                 .contains("a: the cause")
         );
+    }
+}
+
+#[tokio::test]
+async fn failed_connection_has_its_cause() {
+    let cluster = cluster(&[b"", b"HTTP/1.1 400 Bad Request\r\n\r\n"]).await;
+    let tls = TlsArguments {
+        insecure_skip_tls_verify: Some(true),
+        ..TlsArguments::default()
+    };
+    let short = Duration::from_millis(50);
+    for (member, limit, cause) in [
+        (0, short, FailureCause::ConnectTimeout),
+        (1, cluster.timeout, FailureCause::Tls),
+    ] {
+        let url = format!("https://{}", cluster.addresses[member].authority);
+        let addresses = GlobalOptions::of(vec![url], limit, tls.clone())
+            .addresses()
+            .unwrap();
+        let failure = PendingConnection::open(&addresses[0], limit).await.err().unwrap();
+        assert_eq!(failure.cause, cause, "{failure}");
     }
 }

@@ -18,19 +18,21 @@ use almadia_proto::almadia_v1::{
 use almadia_proto::etcdserverpb::cluster_client::ClusterClient;
 use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{Member, MemberListRequest, StatusRequest};
+use almadia_proto::internal::ServerError;
 use almadia_proto::message;
 use futures_util::future::{join_all, select_ok};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Response, Status};
 
 use crate::cluster::Cluster;
-use crate::dial::{NO_RESPONSE, when_serving};
+use crate::dial::when_serving;
 use crate::error::CommandError;
 use crate::error_class::without_origin;
 use crate::global::Address;
 use crate::login::{self, Connection};
 use crate::members::client_addresses;
-use crate::{fan_out, startup_probe};
+use crate::request_failure::{NO_RESPONSE, RequestFailure};
+use crate::{broadcast, startup_probe};
 
 /// A longer response is discarded. It may have the metrics of all members.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
@@ -68,17 +70,17 @@ pub(super) async fn facts(cluster: &Cluster) -> Result<ClusterFacts, CommandErro
 async fn discover(cluster: &Cluster) -> Result<Option<(String, Vec<Member>)>, CommandError> {
     let attempts = cluster.addresses().iter().map(|address| {
         Box::pin(async move {
-            let asked = fan_out::ask(
+            let asked = broadcast::ask(
                 vec![address.clone()],
                 cluster.timeout() / 2,
                 cluster.login(),
                 list,
             );
             let asked = asked.await.pop().expect("one was asked");
-            match (asked.answer, asked.refusal) {
-                (Ok(members), _) => Ok(Ok((address.authority.clone(), members))),
-                (Err(message), Some(code)) if message.contains("authentication failed") => {
-                    Ok(Err(CommandError::Refused { code, message }))
+            match asked.answer {
+                Ok(members) => Ok(Ok((address.authority.clone(), members))),
+                Err(failure) if ServerError::AuthFailed.matches(&failure.message) => {
+                    failure.as_rejection().map(Err).ok_or(())
                 }
                 _ => Err(()),
             }
@@ -104,7 +106,7 @@ async fn examine(cluster: &Cluster, address: &Address, relays: bool) -> Endpoint
         // Another login would wait for a quorum again.
         let login = cluster.login().filter(|login| !login.is_pending());
         let connection = login::connection(login.as_deref(), &channel).await;
-        let connection = connection.map_err(|status| status.message().to_owned())?;
+        let connection = connection.map_err(|status| RequestFailure::from(&status))?;
         Ok(ask_services(cluster, connection, relays, deadline).await)
     };
     let scrape = timeout_at(
@@ -112,8 +114,11 @@ async fn examine(cluster: &Cluster, address: &Address, relays: bool) -> Endpoint
         startup_probe::get(address, "/metrics", RESPONSE_BYTES_MAX as u64),
     );
     let (report, scrape) = tokio::join!(ask, scrape);
-    let mut report = report.unwrap_or_else(|error: String| EndpointReport {
-        own: message!(MemberFacts { error }),
+    let mut report = report.unwrap_or_else(|failure| EndpointReport {
+        own: message!(MemberFacts {
+            error: failure.message,
+            error_cause: failure.cause.into()
+        }),
         ..EndpointReport::default()
     });
     report.own.endpoint.clone_from(&address.authority);
@@ -126,6 +131,7 @@ async fn examine(cluster: &Cluster, address: &Address, relays: bool) -> Endpoint
     }
     if !is_running(&report.own) && report.own.error.is_empty() {
         report.own.error = std::mem::take(&mut report.own.inspection_error);
+        report.own.error_cause = std::mem::take(&mut report.own.inspection_error_cause);
     }
     report
 }
@@ -166,6 +172,7 @@ async fn ask_services(
         Err(status) => {
             (report.own.health, report.own.activity) = (health.ok(), activity.ok());
             report.own.inspection_error = explain(cluster, &status).to_owned();
+            report.own.inspection_error_cause = RequestFailure::from(&status).cause.into();
         }
     }
     (report.own.status, report.own.slow_requests) = (status.ok(), slow.ok());
@@ -191,7 +198,7 @@ fn explain<'a>(cluster: &Cluster, status: &'a Status) -> &'a str {
             "no login has succeeded; a password login needs a quorum, unlike a client certificate"
         }
         Code::PermissionDenied => "the tests require the role root",
-        _ if status.message().contains("user name is empty") => {
+        _ if ServerError::LoginRequired.matches(status.message()) => {
             "authentication is enabled; log in with --user root"
         }
         _ => without_origin(status.message()),
@@ -237,6 +244,7 @@ fn merge(cluster: &Cluster, mut reports: Vec<EndpointReport>) -> ClusterFacts {
         {
             let direct = std::mem::replace(&mut own, relayed.clone());
             (own.endpoint, own.error, own.status) = (direct.endpoint, direct.error, direct.status);
+            own.error_cause = direct.error_cause;
         }
         own.member = Some(member);
         members.push(own);

@@ -16,7 +16,7 @@ use super::error::CommandError;
 use super::global::Output;
 use super::output::{Report, StdoutState, print, print_on, tell_line};
 use super::usage_output::explain;
-use super::{fan_out, members};
+use super::{broadcast, members};
 use summary::ActivitySummary;
 
 /// Interval between reports.
@@ -136,14 +136,14 @@ async fn ask(arguments: &TopArguments, cluster: &Cluster) -> Result<ActivitySumm
         limit: arguments.limit * ROWS_FACTOR
     });
     let timeout = cluster.timeout().min(RESPONSE_MAX);
-    let asked = fan_out::ask(
+    let asked = broadcast::ask(
         addresses,
         timeout,
         cluster.login(),
         move |connection| async move { UsageClient::on(connection).top(request).await },
     );
     let asked = asked.await;
-    fan_out::somebody(&asked).map_err(|error| explain(error, "top"))?;
+    broadcast::somebody(&asked).map_err(|error| explain(error, "top"))?;
     let responses = asked.into_iter().filter_map(|asked| asked.answer.ok());
     let responses = BTreeMap::from_iter(responses.map(|response| (response.member_id, response)));
     let mut summary = ActivitySummary::default();

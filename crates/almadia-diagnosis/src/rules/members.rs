@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::facts::{ClusterState, MemberState, Presence, names};
+use crate::facts::{ClusterState, MemberState, Presence, error_cause, names};
 use crate::finding::Finding;
 use crate::finding::Severity::{Problem, Warning};
 use crate::metrics::samples;
 use crate::text::shell_word;
 use crate::thresholds::LAG_ENTRIES;
+use almadia_proto::almadia_v1::FailureCause;
+use almadia_proto::internal::failure_cause;
 
 pub(super) fn different_clusters(cluster: &ClusterState<'_>) -> Option<Finding> {
     let groups = differences(cluster, |member| {
@@ -87,12 +89,15 @@ pub(super) fn down(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Opti
                 .run(format!("member remove {:x}", listed.id)),
         );
     }
-    let by_peer = cluster
+    let link = cluster
         .members()
-        .find_map(|peer| Some(format!("{} reports: {}", peer.name, peer.link_to(member)?.error)));
+        .find_map(|peer| Some((&peer.name, &peer.link_to(member)?.error)));
+    let by_peer = link.map(|(peer, error)| format!("{peer} reports: {error}"));
     let own = Some(member.facts.error.clone()).filter(|error| !error.is_empty());
     let evidence = Vec::from_iter(own.into_iter().chain(by_peer)).join("; ");
-    let advice = if evidence.contains("certificate") || evidence.contains("TLS") {
+    let advice = if error_cause(member.facts) == FailureCause::Tls
+        || link.is_some_and(|(_, error)| failure_cause(error) == FailureCause::Tls)
+    {
         "check the certificates and TLS settings at both ends"
     } else if cluster.running().next().is_none() {
         "check --endpoints; if it is right, read the end of the member's log, and start it with its data directory"

@@ -1,6 +1,7 @@
 //! Reports what keeps members apart: links, DNS, certificates and clocks.
 
 use almadia_proto::almadia_v1::LinkTest;
+use almadia_proto::internal::ServerError;
 
 use crate::facts::{ClusterState, MemberState, Presence, is_running, names};
 use crate::finding::Finding;
@@ -70,10 +71,16 @@ pub(super) fn broken_links(cluster: &ClusterState<'_>, member: &MemberState<'_>)
         && cluster.has_leader()
         && !member.is_set(ISOLATED)
         && member.health_problem().is_none();
-    let finding = blame_links(cluster, member, error, "cut_off", "is cut off from").or_else(|| {
-        is_left_out.then(|| member.fault("cut_off", "is cut off: it has no leader, but others have one"))
-    })?;
-    let advice = match finding.message.contains("certificate") {
+    let (finding, error) =
+        blame_links(cluster, member, error, "cut_off", "is cut off from").or_else(|| {
+            is_left_out.then(|| {
+                (
+                    member.fault("cut_off", "is cut off: it has no leader, but others have one"),
+                    String::new(),
+                )
+            })
+        })?;
+    let advice = match ServerError::Certificate.matches(&error) {
         true => "check the peer certificates and CAs at both ends",
         false => {
             "check that the peer ports are reachable in both directions: firewalls, routes and network policies"
@@ -87,7 +94,7 @@ pub(super) fn slow_links(cluster: &ClusterState<'_>, member: &MemberState<'_>) -
         let ms = tests.iter().map(|test| test.round_trip_ms).min()?;
         (ms > SLOW_ROUND_TRIP_MS).then(|| format!("a round trip takes {ms} ms"))
     };
-    let finding = blame_links(cluster, member, delay, "slow_link", "has a slow link to")?;
+    let (finding, _) = blame_links(cluster, member, delay, "slow_link", "has a slow link to")?;
     Some(finding.advise(
         "check the network and the CPU load at both ends, unless the members are this far apart by design",
     ))
@@ -114,14 +121,15 @@ pub(super) fn clock_skew(cluster: &ClusterState<'_>, member: &MemberState<'_>) -
     })
 }
 
-/// Reports each bad link once, at the end that has more of them, or else at the end that has no leader.
+/// Reports each bad link once, at the end that has more of them, or else at the end that has no leader. Also
+/// returns the result of `check` that the finding quotes.
 fn blame_links(
     cluster: &ClusterState<'_>,
     member: &MemberState<'_>,
     check: LinkCheck,
     kind: &'static str,
     verb: &str,
-) -> Option<Finding> {
+) -> Option<(Finding, String)> {
     let suspicion = |end: &MemberState<'_>| {
         (
             bad_links(cluster, end, check).len(),
@@ -141,11 +149,12 @@ fn blame_links(
         ),
     );
     // With a single bad link, either end may be at fault.
-    Some(if links.len() == 1 {
+    let finding = if links.len() == 1 {
         finding.impairing(peer)
     } else {
         finding
-    })
+    };
+    Some((finding, evidence.clone()))
 }
 
 /// Omits the links that another finding explains.

@@ -39,7 +39,8 @@ pub(crate) async fn inspect<B: Backend>(
         let facts = response.and_then(|response| pb::MemberFacts::decode(response).ok());
         let mut facts = facts.unwrap_or_else(|| {
             message!(pb::MemberFacts {
-                inspection_error: "no report, as from an overloaded member or an earlier release".to_owned()
+                inspection_error: "no report, as from an overloaded member or an earlier release".to_owned(),
+                inspection_error_cause: pb::FailureCause::Other.into(),
             })
         });
         let address = member

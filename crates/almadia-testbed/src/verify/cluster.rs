@@ -16,8 +16,9 @@ use crate::remote::{Leader, RemoteCluster, Statuses, agreed_leader, retry};
 use almadia_client::check::ordinal_in;
 use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
-use almadia_client::fault::{self, FaultInjection};
+use almadia_client::fault::FaultInjection;
 use almadia_client::global::{Address, GlobalOptions};
+use almadia_client::internal::inject_fault;
 use almadia_client::output::tell;
 use almadia_client::tls::TlsArguments;
 use almadia_client::{members, move_leader};
@@ -90,7 +91,7 @@ impl TestCluster {
 
     /// Rejects a cluster with an isolated member, because the suite would interfere with that fault injection.
     async fn refuse_exercises_under_way(&self) -> Result<(), CommandError> {
-        let asked = fault::ask(self.addresses(), FaultInjection::Status, &self.client).await;
+        let asked = inject_fault(self.addresses(), FaultInjection::Status, &self.client).await;
         let isolated = asked.iter().zip(&self.members).find(|(asked, _)| {
             let answer = asked.answer.as_ref();
             answer.is_ok_and(|answer| answer.isolated || !answer.cut_from.is_empty())
@@ -321,11 +322,10 @@ impl TestCluster {
     /// Sends a fault injection request to these members.
     pub async fn exercise(&self, members: &[usize], exercise: FaultInjection) -> Result<(), String> {
         let address = |member: &usize| self.members[*member].address.clone();
-        let asked = fault::ask(members.iter().map(address).collect(), exercise, &self.client).await;
+        let asked = inject_fault(members.iter().map(address).collect(), exercise, &self.client).await;
         for (member, asked) in members.iter().zip(asked) {
             let name = &self.members[*member].name;
-            let done = asked.answer;
-            done.map_err(|reason| format!("{name}: {}", fault::explained(&reason)))?;
+            asked.answer.map_err(|failure| format!("{name}: {failure}"))?;
         }
         Ok(())
     }
@@ -367,7 +367,7 @@ async fn voters(client: &Cluster) -> Result<Vec<TestMember>, CommandError> {
             "a member has an invalid client URL; see 'almadia members'",
         ));
     }
-    let asked = fault::ask(addresses.clone(), FaultInjection::Status, client).await;
+    let asked = inject_fault(addresses.clone(), FaultInjection::Status, client).await;
     let mut voters: Vec<TestMember> = voters
         .iter()
         .zip(addresses)
@@ -381,8 +381,7 @@ async fn voters(client: &Cluster) -> Result<Vec<TestMember>, CommandError> {
                 Ok(answer) if answer.enabled => None,
                 Ok(_) => Some("--enable-fault-injection".to_owned()),
                 // A member that does not respond is no reason to leave tests out: they run and report it.
-                Err(_) if asked.refusal.is_none() => None,
-                Err(reason) => Some(fault::explained(&reason)),
+                Err(failure) => failure.refusal.map(|_| failure.message),
             },
         })
         .collect();

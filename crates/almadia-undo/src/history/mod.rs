@@ -16,6 +16,7 @@ use almadia_client::global::Output;
 use almadia_client::key_range::prefix_range;
 use almadia_client::output::{StdoutState, print_on, tell_line};
 use almadia_proto::almadia_v1::{Author, EventKind, JournalEvent, RevisionChanges};
+use almadia_proto::internal::ServerError;
 use serde_json::Value;
 
 use crate::source::pager::is_rejected;
@@ -114,7 +115,7 @@ pub(crate) async fn run(
             if query.events
                 && !has_asked_for_events
                 && printer.count == 0
-                && is_rejected(&error, "permission denied") =>
+                && is_rejected(&error, ServerError::PermissionDenied) =>
         {
             tell_line("almadia: changes to users, roles and membership are shown only to root");
             let keys_only = HistoryQuery {

@@ -209,7 +209,7 @@ impl DeletionListing<'_> {
     fn text(&self, deletion: &Deletion, is_dependent: bool) -> String {
         let object = self.object(deletion);
         let mut label = format!("{}{object}", if is_dependent { "  " } else { "" });
-        let state = Some(state(deletion)).filter(|state| *state != "deleted");
+        let state = Some(state(deletion)).filter(|_| !deletion.is_removed || deletion.reverted_at.is_some());
         label.extend(
             state
                 .into_iter()

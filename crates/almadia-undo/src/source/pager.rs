@@ -5,6 +5,7 @@ use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
 use almadia_proto::etcdserverpb::RangeRequest;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
+use almadia_proto::internal::ServerError;
 use almadia_proto::mvccpb::KeyValue;
 
 /// Target page size. Requests can only limit the key count, which is derived from the previous page's largest pair.
@@ -75,12 +76,12 @@ impl<'a> RangePager<'a> {
     }
 }
 
-/// Whether the cluster rejected a request with an error that contains `text`.
-pub(crate) fn is_rejected(error: &CommandError, text: &str) -> bool {
-    matches!(error, CommandError::Refused { message, .. } if message.contains(text))
+/// Whether the cluster rejected a request with the given error.
+pub(crate) fn is_rejected(error: &CommandError, with: ServerError) -> bool {
+    matches!(error, CommandError::Refused { message, .. } if with.matches(message))
 }
 
 /// Whether the cluster no longer has the requested revision.
 pub(crate) fn is_compacted(error: &CommandError) -> bool {
-    is_rejected(error, "required revision has been compacted")
+    is_rejected(error, ServerError::Compacted)
 }

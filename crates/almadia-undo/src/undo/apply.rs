@@ -14,6 +14,7 @@ use almadia_proto::etcdserverpb::response_op::Response;
 use almadia_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
+use almadia_proto::internal::ServerError;
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -140,7 +141,7 @@ async fn apply_group(
             continue;
         };
         let is_lease_gone =
-            is_rejected(&error, "requested lease not found") && steps.iter().any(|step| step.lease != 0);
+            is_rejected(&error, ServerError::LeaseNotFound) && steps.iter().any(|step| step.lease != 0);
         if !is_lease_gone && !is_too_large(&error) {
             return (results, Err(error));
         }
@@ -222,7 +223,7 @@ async fn send(cluster: &Cluster, request: TxnRequest) -> Result<TxnResponse, Com
             .ask(RetryPolicy::Freely, request.clone(), KvClient::txn)
             .await
         {
-            Err(error) if is_rejected(&error, "rate limit exceeded") && Instant::now() < deadline => {
+            Err(error) if is_rejected(&error, ServerError::RateLimited) && Instant::now() < deadline => {
                 tokio::time::sleep(RATE_LIMIT_PAUSE).await;
             }
             outcome => return outcome.map(tonic::Response::into_inner),
@@ -270,13 +271,12 @@ fn operation(request: Request) -> RequestOp {
 }
 
 fn is_too_large(error: &CommandError) -> bool {
-    let texts = ["request is too large", "larger than max", "too many operations"];
-    texts.iter().any(|text| is_rejected(error, text))
+    is_rejected(error, ServerError::TooLarge) || is_rejected(error, ServerError::TooManyOperations)
 }
 
 /// Whether the user lacks a permission.
 pub(super) fn is_denied(error: &CommandError) -> bool {
-    is_rejected(error, "permission denied")
+    is_rejected(error, ServerError::PermissionDenied)
 }
 
 /// Splits a plan into single-stage batches, at group boundaries where possible.
