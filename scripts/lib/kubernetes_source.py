@@ -7,13 +7,13 @@ from pathlib import Path
 
 from lib.outcome import skip
 
-# The release from which the pinned version of the crate k8s-pb was generated.
+# The release from which the schema of almadia-kube is generated.
 VERSION = "v0.35.0"
 
 
-def module_directory(name: str) -> Path:
+def module_directory(name: str, version: str = VERSION) -> Path:
     """Returns the source of k8s.io/NAME in Go's module cache."""
-    module = f"k8s.io/{name}@{VERSION}"
+    module = f"k8s.io/{name}@{version}"
     if not shutil.which("go"):
         skip(f"{module} needs Go to be downloaded")
     done = subprocess.run(["go", "mod", "download", "-json", module], capture_output=True, text=True, check=False)

@@ -55,8 +55,8 @@ const SHORT_NAMES: [(&str, &str); 29] = [
 
 static BUILT_IN: LazyLock<Vec<Kind>> = LazyLock::new(|| {
     let mut kinds = Vec::<Kind>::new();
-    for line in include_str!(concat!(env!("OUT_DIR"), "/kinds.txt")).lines() {
-        let kind = Kind::parse(line).expect("the build script writes valid lines");
+    for line in crate::schema::rows(include_str!("../schema/kinds.txt")) {
+        let kind = Kind::parse(line).expect("the generator writes valid lines");
         match kinds
             .iter_mut()
             .find(|known| known.full_name() == kind.full_name())

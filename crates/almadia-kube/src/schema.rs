@@ -1,4 +1,4 @@
-//! Describes the protobuf messages of the built-in kinds, from the build script's table.
+//! Describes the protobuf messages of the built-in kinds, from a generated table.
 //!
 //! The table is text and is parsed on first use, so it costs a member neither memory nor start-up time.
 
@@ -10,13 +10,11 @@ pub(crate) const OBJECT_META: &str = "meta.v1.objectmeta";
 const ANY_OBJECT: &str = "meta.v1.partialobjectmetadata";
 
 static MESSAGES: LazyLock<HashMap<&str, Vec<Field>>> = LazyLock::new(|| {
-    let mut lines = include_str!(concat!(env!("OUT_DIR"), "/fields.txt"))
-        .lines()
-        .peekable();
+    let mut lines = rows(include_str!("../schema/fields.txt")).peekable();
     let mut messages = HashMap::new();
     while let Some(name) = lines.next() {
         let fields = std::iter::from_fn(|| lines.next_if(|line| line.contains(' ')));
-        let fields = fields.map(|line| Field::parse(line).expect("the build script writes valid lines"));
+        let fields = fields.map(|line| Field::parse(line).expect("the generator writes valid lines"));
         messages.insert(name, fields.collect());
     }
     messages
@@ -50,6 +48,11 @@ pub(crate) enum FieldPresence {
     Always,
     /// Flattened into its parent.
     Inline,
+}
+
+/// Returns the lines of a generated table, without its comments.
+pub(crate) fn rows(table: &str) -> impl Iterator<Item = &str> {
+    table.lines().filter(|line| !line.starts_with('#'))
 }
 
 /// Returns the fields of a message; none for a scalar.
@@ -131,12 +134,5 @@ mod tests {
             }
         }
         assert_eq!(find_message("apps.example.com/v1", "Deployment"), None);
-    }
-
-    /// Fails if k8s-pb is updated without the rules.
-    #[test]
-    fn json_rules_match_schema() {
-        assert!(include_str!("../../../Cargo.toml").contains(r#"k8s-pb = "=0.9.0""#));
-        assert!(include_str!("../build/json-rules.txt").contains(" v0.35.0."));
     }
 }
