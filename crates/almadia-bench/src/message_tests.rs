@@ -21,14 +21,14 @@ fn requests_match_generated_types() {
     assert_eq!((&read.key[..], &read.value[..]), (&b"k"[..], &value[..]));
 
     out.clear();
-    let wish = Range {
+    let options = Range {
         key: b"a",
         end: b"b",
         limit: 500,
         serializable: true,
         count_only: true,
     };
-    range(&mut out, &wish);
+    range(&mut out, &options);
     let read = RangeRequest::decode(&out[..]).expect("valid");
     assert_eq!(
         (read.limit, read.serializable, read.count_only),
@@ -86,14 +86,14 @@ fn lease_and_watch_requests_match_generated_types() {
     put_with_lease(&mut out, b"k", b"v", 9);
     assert_eq!(PutRequest::decode(&out[..]).expect("valid").lease, 9);
     out.clear();
-    let wish = Watch {
+    let options = Watch {
         key: b"a",
         end: b"b",
         start_revision: 300,
         progress_notify: true,
         prev_kv: true,
     };
-    watch(&mut out, &wish);
+    watch(&mut out, &options);
     let read = WatchRequest::decode(&out[..]).expect("valid");
     let Some(watch_request::RequestUnion::CreateRequest(read)) = read.request_union else {
         panic!("a creation")

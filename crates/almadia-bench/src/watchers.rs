@@ -217,13 +217,13 @@ impl<'a> Watchers<'a> {
 }
 
 /// Returns the kind and number of errors in a watcher's events.
-fn compare(told: RevisionDigest, written: RevisionDigest, uncertain: u64) -> (&'static str, u64) {
-    if told.count < written.count {
-        ("events are missing", written.count - told.count)
-    } else if told.count > written.count + uncertain {
-        let surplus = told.count - written.count - uncertain;
+fn compare(delivered: RevisionDigest, written: RevisionDigest, uncertain: u64) -> (&'static str, u64) {
+    if delivered.count < written.count {
+        ("events are missing", written.count - delivered.count)
+    } else if delivered.count > written.count + uncertain {
+        let surplus = delivered.count - written.count - uncertain;
         ("received events for which there was no write", surplus)
-    } else if uncertain == 0 && told != written {
+    } else if uncertain == 0 && delivered != written {
         ("the watchers received different revisions than were written", 1)
     } else {
         ("", 0)

@@ -29,7 +29,7 @@ fn created(watch_id: i64) -> Vec<u8> {
     .encode_to_vec()
 }
 
-fn told(watch_id: i64, revisions: &[i64]) -> Vec<u8> {
+fn event_response(watch_id: i64, revisions: &[i64]) -> Vec<u8> {
     let event = |revision: &i64| WireEvent {
         kv: Some(KeyValue {
             mod_revision: *revision,
@@ -60,7 +60,7 @@ fn complaints(messages: &[&[i64]], uncertain: u64) -> Vec<(String, u64)> {
     let now = Instant::now();
     watchers.message(0, &created(0), now);
     for revisions in messages {
-        watchers.message(0, &told(0, revisions), now);
+        watchers.message(0, &event_response(0, revisions), now);
     }
     board
         .expected
@@ -101,7 +101,7 @@ fn check_detects_gaps_after_start_revision() {
         let (watching, board) = (watching(1, 1, 3), SharedWatchState::default());
         let mut watchers = Watchers::new(&watching, Instant::now(), &board);
         watchers.message(0, &created(0), Instant::now());
-        watchers.message(0, &told(0, revisions), Instant::now());
+        watchers.message(0, &event_response(0, revisions), Instant::now());
         board.expected.set(ExpectedEvents::UpTo(5)).expect("once");
         assert_eq!(watchers.verdict().failed(), missing, "{revisions:?}");
         assert_eq!(board.reached(), revisions.last().map_or(0, |last| *last as u64));
@@ -122,13 +122,13 @@ fn watches_share_streams() {
     }
     assert_eq!(board.created(), 5);
     for stream in 0..3 {
-        watchers.message(stream, &told(10, &[5]), now);
+        watchers.message(stream, &event_response(10, &[5]), now);
     }
-    watchers.message(1, &told(11, &[5, 6]), now);
+    watchers.message(1, &event_response(11, &[5, 6]), now);
     let counts: Vec<u64> = watchers.each.iter().map(|watcher| watcher.digest.count).collect();
     assert_eq!(counts, [1, 0, 1, 2, 1]);
     assert!(watchers.load.failures.is_empty());
-    watchers.message(0, &told(99, &[9]), now);
+    watchers.message(0, &event_response(99, &[9]), now);
     watchers.message(2, &created(77), now);
     assert_eq!(watchers.load.failed(), 2);
     let end = WatchResponse {
@@ -155,15 +155,15 @@ fn events_are_counted_within_the_window() {
     let at = |us| stamps_from + Duration::from_micros(us);
     let mut watchers = Watchers::new(&watching, stamps_from, &board);
     watchers.message(0, &created(0), stamps_from);
-    watchers.message(0, &told(0, &[5]), at(500));
+    watchers.message(0, &event_response(0, &[5]), at(500));
     let window = Window {
         from: at(1),
         until: Some(at(100)),
     };
     board.window.set(window).expect("once");
     // The values say: due 1 µs after the stamps begin.
-    watchers.message(0, &told(0, &[7]), at(51));
-    watchers.message(0, &told(0, &[8]), at(101));
+    watchers.message(0, &event_response(0, &[7]), at(51));
+    watchers.message(0, &event_response(0, &[8]), at(101));
     assert_eq!(
         (watchers.load.operations, watchers.load.latencies_ns.len()),
         (1, 2)
@@ -183,7 +183,7 @@ fn watchers_stop_when_complete_or_timed_out() {
     assert!(!watchers.is_over(now));
     assert!(!watchers.is_over(now + LATE_MAX / 2));
     assert!(watchers.is_over(now + LATE_MAX));
-    watchers.message(0, &told(0, &[5]), now);
+    watchers.message(0, &event_response(0, &[5]), now);
     assert!(!watchers.is_over(now + LATE_MAX));
     assert!(watchers.is_over(now + LATE_MAX + SURPLUS));
 }

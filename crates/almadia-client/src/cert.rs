@@ -164,14 +164,14 @@ fn execute(command: &CertCommand) -> Result<Report, CommandError> {
         CertCommand::Server(arguments) => for_host(arguments, Purpose::Server, "server"),
         CertCommand::Peer(arguments) => for_host(arguments, Purpose::Peer, "peer"),
         CertCommand::Client(arguments) => {
-            let wish = CertificateParams {
+            let params = CertificateParams {
                 name: arguments.name.clone(),
                 hosts: Vec::new(),
                 purpose: Purpose::Client,
                 validity: days(arguments.days),
             };
             let file = arguments.file.as_deref().unwrap_or("client");
-            let made = issue::signed(&wish, &authority(&arguments.place.dir)?).map_err(failed)?;
+            let made = issue::signed(&params, &authority(&arguments.place.dir)?).map_err(failed)?;
             save_pair(&arguments.place, file, &made)
         }
         CertCommand::Revoke(arguments) => revoke(arguments),
@@ -180,7 +180,7 @@ fn execute(command: &CertCommand) -> Result<Report, CommandError> {
 }
 
 fn for_host(arguments: &HostArguments, purpose: Purpose, usual_file: &str) -> Result<Report, CommandError> {
-    let wish = CertificateParams {
+    let params = CertificateParams {
         name: arguments
             .name
             .clone()
@@ -189,7 +189,7 @@ fn for_host(arguments: &HostArguments, purpose: Purpose, usual_file: &str) -> Re
         purpose,
         validity: days(arguments.days),
     };
-    let made = issue::signed(&wish, &authority(&arguments.place.dir)?).map_err(failed)?;
+    let made = issue::signed(&params, &authority(&arguments.place.dir)?).map_err(failed)?;
     save_pair(
         &arguments.place,
         arguments.file.as_deref().unwrap_or(usual_file),

@@ -202,9 +202,9 @@ mod tests {
     #[tokio::test]
     async fn unstarted_call_is_classified_as_not_executed() {
         let goes_away = |last_call: u8| [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last_call, 0, 0, 0, 0];
-        let told = call_twice(goes_away(0)).await;
-        assert_eq!(told, [ErrorClass::NotCarriedOut, ErrorClass::NotCarriedOut]);
-        let told = call_twice(goes_away(1)).await;
-        assert_eq!(told, [ErrorClass::Unknown, ErrorClass::NotCarriedOut]);
+        let classes = call_twice(goes_away(0)).await;
+        assert_eq!(classes, [ErrorClass::NotCarriedOut, ErrorClass::NotCarriedOut]);
+        let classes = call_twice(goes_away(1)).await;
+        assert_eq!(classes, [ErrorClass::Unknown, ErrorClass::NotCarriedOut]);
     }
 }

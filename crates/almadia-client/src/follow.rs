@@ -60,7 +60,7 @@ pub async fn follow<F: ResumableStream>(followed: &mut F, cluster: &Cluster) -> 
 async fn follow_on<F: ResumableStream>(followed: &mut F, cluster: &Cluster) -> Result<(), CommandError> {
     let mut was_open = false;
     let mut backoff = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
-    let mut is_told = false;
+    let mut is_reported = false;
     loop {
         match followed.open(cluster).await {
             Ok(mut stream) => {
@@ -70,15 +70,15 @@ async fn follow_on<F: ResumableStream>(followed: &mut F, cluster: &Cluster) -> R
                     StreamEndReason::Again => {}
                     StreamEndReason::Broken { messages, reason } => {
                         if messages > 0 {
-                            is_told = false;
+                            is_reported = false;
                             backoff.reset();
                         }
-                        tell(&mut is_told, &reason);
+                        tell(&mut is_reported, &reason);
                     }
                 }
             }
             Err(error @ (CommandError::Unreachable { .. } | CommandError::NotServed { .. })) if was_open => {
-                tell(&mut is_told, &error.to_string());
+                tell(&mut is_reported, &error.to_string());
             }
             Err(error) => return Err(error),
         }
@@ -126,11 +126,11 @@ async fn read<F: ResumableStream>(
 }
 
 /// Reports an outage once, however long it lasts.
-fn tell(is_told: &mut bool, reason: &str) {
-    if !*is_told {
+fn tell(is_reported: &mut bool, reason: &str) {
+    if !*is_reported {
         tell_line(&format!(
             "almadia: stream interrupted, reconnecting to resume it: {reason}"
         ));
     }
-    *is_told = true;
+    *is_reported = true;
 }

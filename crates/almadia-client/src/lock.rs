@@ -120,7 +120,7 @@ async fn lock_and_hold(
         tokio::select! {
             exit_code = running.ended() => return exit_code,
             // The terminal sends Ctrl-C to the command too; another signal may have reached only this process.
-            wish = interrupt.wait() => if wish != ReceivedSignal::Interrupt { running.terminate() },
+            signal = interrupt.wait() => if signal != ReceivedSignal::Interrupt { running.terminate() },
         }
     }
 }

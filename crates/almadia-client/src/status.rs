@@ -86,7 +86,7 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
     let answered = broadcast::responders(&statuses);
     let mut failures = statuses.iter().filter_map(|status| status.answer.as_ref().err());
     let is_running = failures.any(|failure| failure.is_from_running_member());
-    let told = match broadcast::somebody(&statuses) {
+    let view = match broadcast::somebody(&statuses) {
         // A member that is stalled or cut off would report that there is no leader.
         Ok(()) => match leader_address(&statuses) {
             Some(leader) => status_cluster::ask(&cluster.at(vec![leader.clone()])).await,
@@ -99,7 +99,7 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
         Err(error) => return Err(error),
     };
     let answer = PrintableResponse::Statuses(statuses.iter().filter_map(EndpointResponse::shown).collect());
-    let facts = diagnosis::gather(cluster, &statuses, &members, told, cluster.timeout()).await;
+    let facts = diagnosis::gather(cluster, &statuses, &members, view, cluster.timeout()).await;
     let mut report = render(&statuses, &members, &facts, status_table::terminal_width()).answering(answer);
     let complaints = statuses.iter().filter_map(|status| status.complaint("status"));
     report.complaints.extend(complaints);
@@ -183,9 +183,9 @@ fn render(
         .map(|status| status_json(status, members, newest))
         .collect();
     let mut text = status_table::fitted(header.into(), rows, width);
-    let told = facts.leader_view.as_ref();
-    text.extend(told.map(|told| status_cluster::text(told, almadia_diagnosis::failure_tolerance(facts))));
-    let cluster = status_cluster::json(told);
+    let view = facts.leader_view.as_ref();
+    text.extend(view.map(|view| status_cluster::text(view, almadia_diagnosis::failure_tolerance(facts))));
+    let cluster = status_cluster::json(view);
     let mut report = Report::new(text, json!({ "members": json, "cluster": cluster }));
     if statuses.iter().any(|status| status.answer.is_err()) {
         report.exit_code = EXIT_FAILED;

@@ -22,12 +22,12 @@ pub async fn ask(cluster: &Cluster) -> Option<ClusterResponse> {
 }
 
 /// Formats the cluster summary that is printed below the member table.
-pub fn text(told: &ClusterResponse, failure_tolerance: Option<usize>) -> String {
+pub fn text(view: &ClusterResponse, failure_tolerance: Option<usize>) -> String {
     let mut text = "\n".to_owned();
-    if let Some((size, voters)) = sizes(told) {
+    if let Some((size, voters)) = sizes(view) {
         // Writing to a string never fails.
         let _ = write!(text, "members: {size}, voters: {voters}");
-        let _ = match (told.unattended, told.wished_size) {
+        let _ = match (view.unattended, view.wished_size) {
             (false, _) => writeln!(text, "; membership is managed manually"),
             (true, Some(0)) => writeln!(
                 text,
@@ -37,7 +37,7 @@ pub fn text(told: &ClusterResponse, failure_tolerance: Option<usize>) -> String 
             (true, None) => writeln!(text, "; the target size is not known yet"),
         };
     }
-    for member in told
+    for member in view
         .members
         .iter()
         .filter(|member| !member.heard || !member.votes)
@@ -47,19 +47,19 @@ pub fn text(told: &ClusterResponse, failure_tolerance: Option<usize>) -> String 
     if let Some(count) = failure_tolerance {
         let _ = writeln!(text, "failure tolerance: {count}");
     }
-    if !told.doing.is_empty() {
-        let _ = writeln!(text, "in progress: {}", told.doing);
+    if !view.doing.is_empty() {
+        let _ = writeln!(text, "in progress: {}", view.doing);
     }
-    for event in &told.events {
+    for event in &view.events {
         let _ = writeln!(text, "recent event: {event}");
     }
     text
 }
 
 /// Returns the member and voter counts, or `None` if there is no leader.
-fn sizes(told: &ClusterResponse) -> Option<(usize, usize)> {
-    let voters = told.members.iter().filter(|member| member.votes).count();
-    (!told.members.is_empty()).then_some((told.members.len(), voters))
+fn sizes(view: &ClusterResponse) -> Option<(usize, usize)> {
+    let voters = view.members.iter().filter(|member| member.votes).count();
+    (!view.members.is_empty()).then_some((view.members.len(), voters))
 }
 
 fn trouble(member: &ClusterMember) -> String {
@@ -82,8 +82,8 @@ fn trouble(member: &ClusterMember) -> String {
 }
 
 /// Formats the cluster status as JSON.
-pub fn json(told: Option<&ClusterResponse>) -> Value {
-    let Some(told) = told else { return Value::Null };
+pub fn json(view: Option<&ClusterResponse>) -> Value {
+    let Some(view) = view else { return Value::Null };
     let member = |member: &ClusterMember| {
         json!({
             "id": format!("{:x}", member.member_id),
@@ -95,13 +95,13 @@ pub fn json(told: Option<&ClusterResponse>) -> Value {
         })
     };
     json!({
-        "size": sizes(told).map(|(size, _)| size),
-        "voters": sizes(told).map(|(_, voters)| voters),
-        "wished_size": told.wished_size,
-        "unattended": told.unattended,
-        "doing": told.doing,
-        "events": told.events,
-        "members": told.members.iter().map(member).collect::<Vec<Value>>(),
+        "size": sizes(view).map(|(size, _)| size),
+        "voters": sizes(view).map(|(_, voters)| voters),
+        "wished_size": view.wished_size,
+        "unattended": view.unattended,
+        "doing": view.doing,
+        "events": view.events,
+        "members": view.members.iter().map(member).collect::<Vec<Value>>(),
     })
 }
 
@@ -119,7 +119,7 @@ mod tests {
             lag: 7,
             heard,
         };
-        let told = ClusterResponse {
+        let view = ClusterResponse {
             members: vec![
                 member(0, true, true),
                 member(1, true, false),
@@ -137,8 +137,8 @@ members: 3, voters: 2; target size: 3
 in progress: waiting: almadia-2 is catching up
 recent event: almadia-2 joined
 ";
-        assert_eq!(text(&told, None), expected);
-        let json = json(Some(&told));
+        assert_eq!(text(&view, None), expected);
+        let json = json(Some(&view));
         assert_eq!(
             (&json["size"], &json["voters"], &json["wished_size"]),
             (&json!(3), &json!(2), &json!(3))
@@ -148,15 +148,15 @@ recent event: almadia-2 joined
 
     #[test]
     fn formats_cluster_without_leader() {
-        let told = ClusterResponse {
+        let view = ClusterResponse {
             doing: "waiting for a leader".to_owned(),
             events: vec!["the cluster was formed by almadia-0".to_owned()],
             ..ClusterResponse::default()
         };
         assert_eq!(
-            text(&told, None),
+            text(&view, None),
             "\nin progress: waiting for a leader\nrecent event: the cluster was formed by almadia-0\n"
         );
-        assert_eq!(json(Some(&told))["size"], Value::Null);
+        assert_eq!(json(Some(&view))["size"], Value::Null);
     }
 }

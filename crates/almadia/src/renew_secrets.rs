@@ -49,7 +49,7 @@ pub fn run(arguments: Arguments) -> Result<u8, CommandError> {
             .await
             .map_err(CommandError::failed)?;
         for (part, purpose, name, hosts) in wanted {
-            let (secret, wish) = (
+            let (secret, params) = (
                 secret(part)?,
                 CertificateParams {
                     name,
@@ -58,7 +58,7 @@ pub fn run(arguments: Arguments) -> Result<u8, CommandError> {
                     validity,
                 },
             );
-            let is_new = secrets::renew(&secret, &wish, &authority)
+            let is_new = secrets::renew(&secret, &params, &authority)
                 .await
                 .map_err(CommandError::failed)?;
             print(

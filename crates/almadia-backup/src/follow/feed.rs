@@ -167,13 +167,13 @@ impl<'a> ChangeFeed<'a> {
     async fn read_stream(&mut self, follow: bool, mut stall_max: Duration) -> Result<(), SourceError> {
         let (source, start, position) = (&self.job.source, self.end, self.end.position);
         let mut stream = source.changes(self.timeline.cluster_id, position, follow).await?;
-        let (mut told, mut advanced_at) = (None, Instant::now());
+        let (mut reported, mut advanced_at) = (None, Instant::now());
         while let Some(response) = stream.next(stall_max).await? {
             let is_behind = response
                 .position
                 .is_some_and(|at| at.revision < response.current_revision);
-            let has_advanced = is_behind || response.position != told;
-            told = response.position;
+            let has_advanced = is_behind || response.position != reported;
+            reported = response.position;
             self.enqueue(response).await?;
             if self.end.position > position || (!is_behind && self.end > start) {
                 stall_max = STALL_MIN;

@@ -357,17 +357,17 @@ pub(super) fn advance(
     response: &ChangesResponse,
 ) {
     let (revision, event) = (response.revisions.last(), response.events.last());
-    let told = response.position.unwrap_or_default();
-    let unfinished = revision.filter(|revision| revision.revision > told.revision);
+    let reported = response.position.unwrap_or_default();
+    let unfinished = revision.filter(|revision| revision.revision > reported.revision);
     let last_change = unfinished.and_then(|revision| revision.changes.last());
     mark.position = mark.position.max(TimelinePosition {
-        revision: told.revision,
-        sequence: told.sequence,
+        revision: reported.revision,
+        sequence: reported.sequence,
         sub: last_change.map_or(0, |change| change.sub.saturating_add(1)),
     });
     let times = response.revisions.iter().map(|revision| revision.time_ms);
     let times = times.chain(response.events.iter().map(|event| event.time_ms));
-    mark.time_ms = times.fold(mark.time_ms.max(told.time_ms), u64::max);
+    mark.time_ms = times.fold(mark.time_ms.max(reported.time_ms), u64::max);
     let of_event = event.map(|event| (event.revision + 1, event.time_ms));
     let of_revision = revision.map(|revision| (revision.revision, revision.time_ms));
     // An event comes after its revision, and before the next one. Of equal elements, `max_by_key` takes the last.

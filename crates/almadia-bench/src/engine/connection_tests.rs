@@ -271,8 +271,8 @@ fn subscription_delivers_all_messages() {
     write_frame(&mut end, frame::DATA, 0, 1, &message(b"last"));
     write_frame(&mut end, HEADERS, END_HEADERS | END_STREAM, 1, &trailers("0"));
     connection.receive(&end).expect("valid");
-    let told = finished(&mut connection);
-    assert!(told[0].failure.is_none() && told[1].failure.is_some());
+    let events = finished(&mut connection);
+    assert!(events[0].failure.is_none() && events[1].failure.is_some());
     connection.take_messages(0, |message| seen.push(message.to_vec()));
     assert_eq!(seen.last().map(Vec::as_slice), Some(&b"last"[..]));
 }

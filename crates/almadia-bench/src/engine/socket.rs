@@ -211,10 +211,11 @@ fn shake_hands(mut stream: TcpStream, address: &Address) -> std::io::Result<TlsS
     stream.set_write_timeout(Some(HANDSHAKE_MAX))?;
     while session.is_handshaking() {
         session.complete_io(&mut stream).map_err(|failure| {
-            let told = failure
+            let tls_error = failure
                 .get_ref()
                 .and_then(|inner| inner.downcast_ref::<rustls::Error>());
-            told.map(|told| wording(told, address.host()))
+            tls_error
+                .map(|tls_error| wording(tls_error, address.host()))
                 .map_or(failure, Error::other)
         })?;
     }

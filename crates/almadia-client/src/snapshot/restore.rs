@@ -110,7 +110,7 @@ impl RestoreArguments {
 
 /// Runs the command.
 pub fn run(arguments: &RestoreArguments) -> Result<Report, CommandError> {
-    let wishes = wishes_of(arguments)?;
+    let options = restore_options(arguments)?;
     let file = arguments.open_file()?;
     if file.digest.is_none() && !arguments.skip_hash_check {
         return Err(CommandError::failed(format!(
@@ -119,7 +119,7 @@ pub fn run(arguments: &RestoreArguments) -> Result<Report, CommandError> {
             arguments.file.display()
         )));
     }
-    write_directory(arguments, wishes, file.revision(), |disk, beginning| {
+    write_directory(arguments, options, file.revision(), |disk, beginning| {
         file.unpack(disk, Options::default(), Some(beginning), unpack_progress())
     })
 }
@@ -134,14 +134,14 @@ pub fn run_with(
     unpack: impl FnOnce(&Arc<dyn Disk>, RestoreOverrides) -> Result<Store, StorageError>,
 ) -> Result<Report, CommandError> {
     raise_open_files_limit();
-    let wishes = RestoreOptions {
+    let options = RestoreOptions {
         digest: &|bytes| short_digest(&[state_name.as_bytes(), b"\n", bytes].concat()),
-        ..wishes_of(arguments)?
+        ..restore_options(arguments)?
     };
-    write_directory(arguments, wishes, revision, unpack)
+    write_directory(arguments, options, revision, unpack)
 }
 
-fn wishes_of(arguments: &RestoreArguments) -> Result<RestoreOptions<'static>, CommandError> {
+fn restore_options(arguments: &RestoreArguments) -> Result<RestoreOptions<'static>, CommandError> {
     let members = members_of(arguments)?;
     let group = match &arguments.group {
         Some(text) => parse_group(text).map_err(CommandError::usage)?,
@@ -163,7 +163,7 @@ fn wishes_of(arguments: &RestoreArguments) -> Result<RestoreOptions<'static>, Co
 
 fn write_directory(
     arguments: &RestoreArguments,
-    wishes: RestoreOptions<'_>,
+    options: RestoreOptions<'_>,
     revision: Revision,
     unpack: impl FnOnce(&Arc<dyn Disk>, RestoreOverrides) -> Result<Store, StorageError>,
 ) -> Result<Report, CommandError> {
@@ -174,7 +174,7 @@ fn write_directory(
     let is_new = std::fs::symlink_metadata(&arguments.data_dir)
         .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound);
     let restored = almadia_data_dir::restore(&arguments.data_dir, |disk| {
-        restore_with(disk, revision, wishes, |beginning| unpack(disk, beginning))
+        restore_with(disk, revision, options, |beginning| unpack(disk, beginning))
     });
     if is_new && matches!(restored, Err(MemberRestoreError::Backup(_))) {
         almadia_data_dir::remove_if_empty(&arguments.data_dir);

@@ -38,7 +38,7 @@ pub(super) fn complete(
     let directory = directory(files, data_dir);
     let (certificate, key) = (directory.join(CERTIFICATE), directory.join("key.pem"));
     if !is_good(&certificate, &key, hosts) {
-        let wish = CertificateParams {
+        let params = CertificateParams {
             name: "almadia auto-tls".to_owned(),
             hosts: hosts.to_vec(),
             purpose: Purpose::Peer,
@@ -48,7 +48,7 @@ pub(super) fn complete(
         let IssuedCertificate {
             certificate: certificate_text,
             key: key_text,
-        } = issue::unsigned(&wish)?;
+        } = issue::unsigned(&params)?;
         issue::save(&key, &key_text, true, true)?;
         issue::save(&certificate, &certificate_text, false, true)?;
         info!(path = %certificate.display(), hosts = hosts.join(","), years = settings.self_signed_years, "generated a self-signed certificate for {}", files.flag("auto-tls"));

@@ -111,14 +111,14 @@ pub fn authority(name: &str, validity: Duration) -> Result<IssuedCertificate, Is
 /// # Errors
 /// [`IssueError`].
 pub fn signed(
-    wish: &CertificateParams,
+    requested: &CertificateParams,
     authority: &IssuedCertificate,
 ) -> Result<IssuedCertificate, IssueError> {
-    let error = |cause| make_error(&wish.name, cause);
+    let error = |cause| make_error(&requested.name, cause);
     let issuer = issuer(authority)?;
-    let mut params = parameters(&wish.name, &wish.hosts, wish.validity)?;
+    let mut params = parameters(&requested.name, &requested.hosts, requested.validity)?;
     params.use_authority_key_identifier_extension = true;
-    set_purpose(&mut params, wish.purpose);
+    set_purpose(&mut params, requested.purpose);
     let key = KeyPair::generate().map_err(error)?;
     let certificate = params.signed_by(&key, &issuer).map_err(error)?;
     Ok(IssuedCertificate {
@@ -131,10 +131,10 @@ pub fn signed(
 ///
 /// # Errors
 /// [`IssueError`].
-pub fn unsigned(wish: &CertificateParams) -> Result<IssuedCertificate, IssueError> {
-    let mut params = parameters(&wish.name, &wish.hosts, wish.validity)?;
-    set_purpose(&mut params, wish.purpose);
-    self_signed(&wish.name, &params)
+pub fn unsigned(requested: &CertificateParams) -> Result<IssuedCertificate, IssueError> {
+    let mut params = parameters(&requested.name, &requested.hosts, requested.validity)?;
+    set_purpose(&mut params, requested.purpose);
+    self_signed(&requested.name, &params)
 }
 
 /// Generates a CRL, signed by `authority`, that revokes the given serial numbers.

@@ -40,7 +40,7 @@ impl TestCa {
 
     /// Issues a certificate and writes it to `NAME.crt` and `NAME.key`.
     pub fn issue(&self, name: &str, hosts: &[&str], purpose: Purpose) -> IssuedCertificate {
-        let made = issue::signed(&wish(name, hosts, purpose), &self.authority).unwrap();
+        let made = issue::signed(&certificate_params(name, hosts, purpose), &self.authority).unwrap();
         self.keep(name, &made);
         made
     }
@@ -83,7 +83,7 @@ impl TestCa {
     }
 }
 
-pub(super) fn wish(name: &str, hosts: &[&str], purpose: Purpose) -> CertificateParams {
+pub(super) fn certificate_params(name: &str, hosts: &[&str], purpose: Purpose) -> CertificateParams {
     CertificateParams {
         name: name.to_owned(),
         hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),

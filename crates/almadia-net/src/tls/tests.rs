@@ -3,7 +3,7 @@
 use super::acceptor::ALPN_CLIENTS;
 use super::issue::{self, IssuedCertificate, Purpose};
 use super::reload::Refresh;
-use super::testing::{DAY, TestCa, wish};
+use super::testing::{DAY, TestCa, certificate_params};
 use super::*;
 use proptest::prelude::*;
 use std::path::Path;
@@ -256,7 +256,7 @@ async fn changed_files_are_reloaded() {
 
     // A new certificate is taken over only together with its key.
     let renewed = issue::signed(
-        &wish("server", &["other.example"], Purpose::Server),
+        &certificate_params("server", &["other.example"], Purpose::Server),
         &office.authority,
     )
     .unwrap();
@@ -478,7 +478,7 @@ async fn expired_ca_loads_but_is_not_trusted() {
     office.issue("server", &["localhost"], Purpose::Server);
     office.keep(
         "ann",
-        &issue::signed(&wish("ann", &[], Purpose::Client), &old).unwrap(),
+        &issue::signed(&certificate_params("ann", &[], Purpose::Client), &old).unwrap(),
     );
     office.keep("old", &old);
     let files = TlsFiles {

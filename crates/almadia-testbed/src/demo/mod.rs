@@ -107,7 +107,7 @@ async fn perform(flags: &DemoArguments, output: Output) -> Result<ExitCode, Stri
     ));
     let end = tokio::select! {
         result = show.run() => result.map_or_else(DemoOutcome::Failed, |()| DemoOutcome::Passed),
-        wish = interrupt.wait() => DemoOutcome::Stopped(wish),
+        signal = interrupt.wait() => DemoOutcome::Stopped(signal),
     };
     if let DemoOutcome::Failed(reason) = &end {
         show.report_failure(reason);

@@ -29,7 +29,7 @@ const FIRST_PREFIX: &str = "demo/first/";
 const WRITER_PREFIX: &str = "demo/writer/";
 
 /// Lines of each member's log printed after a failure.
-const LAST_WORDS: usize = 5;
+const REPORTED_LINES_MAX: usize = 5;
 
 /// The results so far.
 #[derive(Debug, Default)]
@@ -266,7 +266,7 @@ impl DemoRun {
     ) -> Result<(), String> {
         let wrong = history.compare(pairs);
         self.facts.lost += wrong.len();
-        for one in wrong.iter().take(LAST_WORDS) {
+        for one in wrong.iter().take(REPORTED_LINES_MAX) {
             self.screen.bad(format!("{}: {one}", self.urls[ordinal]));
         }
         if wrong.is_empty() {
@@ -333,7 +333,7 @@ impl DemoRun {
     pub fn report_failure(&mut self, reason: &str) {
         self.screen.bad(reason);
         for ordinal in 0..self.urls.len() {
-            let words = self.cluster.last_words(ordinal, LAST_WORDS);
+            let words = self.cluster.last_words(ordinal, REPORTED_LINES_MAX);
             for line in words {
                 self.screen.note(format!("almadia-{ordinal}: {line}"));
             }

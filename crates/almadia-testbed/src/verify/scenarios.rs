@@ -35,7 +35,7 @@ pub async fn run(
         (test == AcceptanceTest::FullDisk).then_some(follower),
     );
     let began = Instant::now();
-    let told = match test {
+    let outcome = match test {
         AcceptanceTest::LeaderKilled => leader_killed(cluster, reporter, hooks, before).await,
         AcceptanceTest::Partition => partition(cluster, reporter, before).await,
         AcceptanceTest::LostDisk => lost_disk(cluster, reporter, hooks, follower).await,
@@ -43,11 +43,11 @@ pub async fn run(
         AcceptanceTest::FullDisk => full_disk(cluster, reporter, hooks, before, follower).await,
         _ => unreachable!("the other tests run elsewhere"),
     };
-    if told.is_ok() {
+    if outcome.is_ok() {
         cluster.leader_within(RETURN_MAX).await?;
     }
     let judged = load.judge(cluster, began).await;
-    told?;
+    outcome?;
     let result = judged?;
     let silence = result.silence.map_or(0, |silence| silence.as_millis());
     reporter.tells_pair(

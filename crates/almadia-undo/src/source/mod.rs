@@ -317,8 +317,8 @@ impl<'a> HistorySource<'a> {
 
 /// Says once per command what its source does not record. Unlike a [`HistoryItem::Notice`], it implies no lost change.
 fn tell_limits(limits: &str) {
-    static TOLD: Once = Once::new();
-    TOLD.call_once(|| tell_line(&format!("almadia: {limits}")));
+    static REPORTED: Once = Once::new();
+    REPORTED.call_once(|| tell_line(&format!("almadia: {limits}")));
 }
 
 /// Returns the oldest revision that the cluster has not compacted, or 0 if it does not tell.

@@ -26,7 +26,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 /// Timeout for flushing the log at exit.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const FINAL_FLUSH_MAX: Duration = Duration::from_secs(1);
 
 /// As in etcd, this output disables all others.
 const NOWHERE: &str = "/dev/null";
@@ -218,7 +218,7 @@ pub fn end(line: Option<&str>) {
         .iter()
         .chain([&log_writers.output, &log_writers.error]);
     let begun = std::time::Instant::now();
-    all.for_each(|log_writer| log_writer.flush(LAST_WORDS.saturating_sub(begun.elapsed())));
+    all.for_each(|log_writer| log_writer.flush(FINAL_FLUSH_MAX.saturating_sub(begun.elapsed())));
 }
 
 /// Messages dropped because their output was blocked or failed.

@@ -100,25 +100,25 @@ async fn filled(old: &Deployment) -> Vec<KeyValue> {
 /// file with a one-line error, and `restore` must leave no files behind.
 fn is_checked(file: &Path, old: &Deployment, heirs: &RestoredCluster, revision: i64) {
     let path = file.to_str().unwrap();
-    let told = json(&almadia(&["snapshot", "status", path, "-o", "json"]));
+    let reported = json(&almadia(&["snapshot", "status", path, "-o", "json"]));
     let rev = revision.to_string();
     let hashes = json(&old.almadia(&["hashkv", "--cluster", "--rev", &rev, "-o", "json"]));
     let hash = &hashes["members"][0]["hash"];
     assert!(hash.as_u64() > Some(0), "{hashes}");
     assert_eq!(
-        (&told["revision"], &told["hash"]),
+        (&reported["revision"], &reported["hash"]),
         (&revision.into(), hash),
-        "{told}"
+        "{reported}"
     );
     assert_eq!(
-        (&told["keys"], &told["leases"]),
+        (&reported["keys"], &reported["leases"]),
         (&50.into(), &1.into()),
-        "{told}"
+        "{reported}"
     );
 
     let whole = std::fs::read(file).unwrap();
     assert_eq!(
-        told["bytes"].as_u64().unwrap() + 32,
+        reported["bytes"].as_u64().unwrap() + 32,
         whole.len() as u64,
         "and the SHA-256"
     );
@@ -154,7 +154,7 @@ async fn old_watches_begin_anew(heirs: &Deployment, revision: i64, compacted: i6
     let mut client = WatchClient::new(heirs.client(1).await.channel());
     let requests = tonic::codegen::tokio_stream::iter(requests);
     let mut answers = client.watch(requests).await.unwrap().into_inner();
-    let told = async {
+    let reported = async {
         loop {
             let answer = answers.message().await.unwrap().expect("it says why");
             assert_eq!(answer.events.len(), 0, "{answer:?}");
@@ -163,8 +163,10 @@ async fn old_watches_begin_anew(heirs: &Deployment, revision: i64, compacted: i6
             }
         }
     };
-    let told = tokio::time::timeout(PATIENCE, told).await.expect("it is told");
-    assert_eq!(told, compacted);
+    let reported = tokio::time::timeout(PATIENCE, reported)
+        .await
+        .expect("it is told");
+    assert_eq!(reported, compacted);
 }
 
 /// Checks that users are restored with their passwords and permissions.

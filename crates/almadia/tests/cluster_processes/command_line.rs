@@ -90,11 +90,11 @@ impl<'a> CommandRunner<'a> {
     /// Checks one value in a command's JSON.
     #[track_caller]
     fn tells(&mut self, words: &[&str], place: &str, expected: &Value) {
-        let told = self.json(words);
+        let printed = self.json(words);
         assert_eq!(
-            told.pointer(place),
+            printed.pointer(place),
             Some(expected),
-            "{words:?} at {place}: {told}"
+            "{words:?} at {place}: {printed}"
         );
     }
 
@@ -324,15 +324,18 @@ fn users(shell: &mut CommandRunner) {
 }
 
 /// Waits until the `status` output contains `words`. Members poll for changes every 100 ms.
-fn until_told(shell: &mut CommandRunner<'_>, words: &str) {
+fn wait_for_status(shell: &mut CommandRunner<'_>, words: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let told = shell.command(&["status"]).output().unwrap().stdout;
-        let told = String::from_utf8(told).unwrap();
-        if told.contains(words) {
+        let printed = shell.command(&["status"]).output().unwrap().stdout;
+        let printed = String::from_utf8(printed).unwrap();
+        if printed.contains(words) {
             return;
         }
-        assert!(Instant::now() < deadline, "timed out waiting for {words}: {told}");
+        assert!(
+            Instant::now() < deadline,
+            "timed out waiting for {words}: {printed}"
+        );
     }
 }
 
@@ -361,7 +364,7 @@ async fn members(growing: &mut GrowingCluster, done: &mut BTreeSet<String>) {
     };
     growing.lists(0, "the learner tells its name", named).await;
     let mut shell = CommandRunner::new(&growing.deployment);
-    until_told(&mut shell, "was added manually as a learner");
+    wait_for_status(&mut shell, "was added manually as a learner");
     let deadline = Instant::now() + PATIENCE;
     while !shell
         .command(&["member", "promote", "almadia-3"])
@@ -370,9 +373,9 @@ async fn members(growing: &mut GrowingCluster, done: &mut BTreeSet<String>) {
         .status
         .success()
     {
-        assert!(Instant::now() < deadline, "{}", growing.deployment.last_words());
+        assert!(Instant::now() < deadline, "{}", growing.deployment.log_tails());
     }
-    until_told(&mut shell, "was manually promoted");
+    wait_for_status(&mut shell, "was manually promoted");
     let elsewhere = url.replace("127.0.0.1", "localhost");
     shell.tells(
         &["member", "update", "almadia-3", "--peer-urls", &elsewhere],
@@ -396,7 +399,7 @@ async fn members(growing: &mut GrowingCluster, done: &mut BTreeSet<String>) {
     );
     let left = shell.json(&["members"]);
     assert_eq!(left["members"].as_array().map(Vec::len), Some(3), "{left}");
-    until_told(&mut shell, "was removed");
+    wait_for_status(&mut shell, "was removed");
     done.append(&mut shell.done);
 }
 

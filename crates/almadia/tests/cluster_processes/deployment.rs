@@ -137,7 +137,7 @@ impl Deployment {
                 last => assert!(
                     Instant::now() < deadline,
                     "timed out waiting for {what}: {last:?}\n{}",
-                    self.last_words()
+                    self.log_tails()
                 ),
             }
             tokio::time::sleep(POLL).await;
@@ -153,7 +153,7 @@ impl Deployment {
                 Err(last) => assert!(
                     Instant::now() < deadline,
                     "timed out: {last}\n{}",
-                    self.last_words()
+                    self.log_tails()
                 ),
             }
             tokio::time::sleep(POLL).await;
@@ -187,7 +187,7 @@ impl Deployment {
     pub async fn wait<T>(&self, what: &str, found: impl FnMut(&Statuses) -> Option<T>) -> T {
         match self.remote().wait_for(PATIENCE, found).await {
             Ok(found) => found,
-            Err(last) => panic!("timed out waiting for {what}: {last}\n{}", self.last_words()),
+            Err(last) => panic!("timed out waiting for {what}: {last}\n{}", self.log_tails()),
         }
     }
 
@@ -248,7 +248,7 @@ impl Deployment {
     }
 
     /// Returns the last log lines of all members.
-    pub fn last_words(&self) -> String {
+    pub fn log_tails(&self) -> String {
         let each = |ordinal| self.cluster.last_words(ordinal, 15).join("\n");
         (0..self.urls.len())
             .map(|ordinal| format!("almadia-{ordinal}:\n{}\n", each(ordinal)))

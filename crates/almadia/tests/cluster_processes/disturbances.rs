@@ -87,13 +87,13 @@ async fn stopping_leader_transfers_leadership() {
         .cluster
         .stop(leader.ordinal, Duration::from_secs(10))
         .unwrap();
-    assert!(status.success(), "{status}\n{}", deployment.last_words());
+    assert!(status.success(), "{status}\n{}", deployment.log_tails());
     let next = deployment.leader_above(leader.term).await;
     assert_eq!(
         next.term,
         leader.term + 1,
         "leadership was handed over, not fought for\n{}",
-        deployment.last_words()
+        deployment.log_tails()
     );
     written(&deployment, WRITES).await;
     let history = writers.stop().await;

@@ -124,7 +124,7 @@ async fn check(goes: &str, comes_back: &str) {
             complaints,
             Vec::<String>::new(),
             "{leads}\n{}",
-            set.deployment.last_words()
+            set.deployment.log_tails()
         );
         set.does(comes_back).await;
         set.size_is(3).await;

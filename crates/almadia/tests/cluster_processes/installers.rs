@@ -99,7 +99,7 @@ impl InstallFixture {
     async fn serves(&self, machine: usize) {
         let files = self.office.client("apiserver-etcd-client");
         if let Err(error) = self.put(machine, &files, PATIENCE).await {
-            panic!("{error}\n{}", self.deployment.last_words());
+            panic!("{error}\n{}", self.deployment.log_tails());
         }
         let stranger = TlsArguments {
             cert: None,
@@ -309,7 +309,7 @@ async fn kubeadm_member_starts_and_second_member_joins() {
             Instant::now() < deadline,
             "{}\n{}",
             String::from_utf8_lossy(&promoted.stderr),
-            site.deployment.last_words()
+            site.deployment.log_tails()
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -379,6 +379,6 @@ async fn member_starts_with_k0s_command_line() {
     let files = site.office.client("apiserver-etcd-client");
     let local = format!("https://127.0.0.1:{}", site.client_port(0));
     if let Err(error) = put_once(&[local], &files, "key", PATIENCE).await {
-        panic!("{error}\n{}", site.deployment.last_words());
+        panic!("{error}\n{}", site.deployment.log_tails());
     }
 }

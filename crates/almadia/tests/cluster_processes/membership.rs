@@ -96,7 +96,7 @@ impl GrowingCluster {
                 Err(error) if error.message().contains("unhealthy cluster") => {
                     assert!(Instant::now() < deadline, "{error}");
                 }
-                Err(error) => panic!("{error}\n{}", self.deployment.last_words()),
+                Err(error) => panic!("{error}\n{}", self.deployment.log_tails()),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -126,7 +126,7 @@ impl GrowingCluster {
     async fn ends(&mut self, ordinal: usize) {
         let status = self.deployment.cluster.end_of(ordinal, PATIENCE).await;
         let is_failure = status.as_ref().is_ok_and(|status| !status.success());
-        assert!(is_failure, "{status:?}\n{}", self.deployment.last_words());
+        assert!(is_failure, "{status:?}\n{}", self.deployment.log_tails());
     }
 }
 

@@ -102,13 +102,13 @@ async fn revoked_certificate_is_rejected_on_every_listener() {
     let (ann, bob) = (files(pki, "ann"), files(pki, "bob"));
     let urls = [url];
     let served = put_once(&urls, &ann, "k", PATIENCE).await;
-    assert_eq!(served, Ok(()), "{}", deployment.last_words());
+    assert_eq!(served, Ok(()), "{}", deployment.log_tails());
     let refused = put_once(&urls, &bob, "k", Duration::from_secs(3)).await;
     assert!(refused.is_err(), "a revoked certificate was let in");
     for port in ports {
         let deadline = Instant::now() + PATIENCE;
         while health(port, &ann).await != Ok("HTTP/1.1 200 OK".to_owned()) {
-            assert!(Instant::now() < deadline, "{port}: {}", deployment.last_words());
+            assert!(Instant::now() < deadline, "{port}: {}", deployment.log_tails());
             sleep(Duration::from_millis(50)).await;
         }
         let refused = health(port, &bob).await;

@@ -100,7 +100,7 @@ impl StatefulSet {
     async fn stop(&mut self, ordinals: &[usize]) -> Duration {
         let asked = Instant::now();
         let stopped = self.deployment.cluster.stop_well(ordinals, STOP_MAX).await;
-        assert_eq!(stopped, Ok(()), "{}", self.deployment.last_words());
+        assert_eq!(stopped, Ok(()), "{}", self.deployment.log_tails());
         asked.elapsed()
     }
 
@@ -109,7 +109,7 @@ impl StatefulSet {
         for ordinal in ordinals {
             let status = self.deployment.cluster.end_of(*ordinal, PATIENCE).await;
             let is_well = status.as_ref().is_ok_and(std::process::ExitStatus::success);
-            assert!(is_well, "{status:?}\n{}", self.deployment.last_words());
+            assert!(is_well, "{status:?}\n{}", self.deployment.log_tails());
         }
     }
 
@@ -226,7 +226,7 @@ async fn member_with_lost_disk_is_replaced_automatically() {
         assert!(
             wiped.elapsed() < PATIENCE,
             "{members:?}\n{}",
-            set.deployment.last_words()
+            set.deployment.log_tails()
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -238,24 +238,26 @@ async fn member_with_lost_disk_is_replaced_automatically() {
     set.holds(&history, 3).await;
     let status_of_leader = || {
         let output = set.deployment.almadia(&["status", "--cluster", "-o", "json"]);
-        let told: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-        match told["cluster"]["wished_size"] == 3 && told["cluster"]["voters"] == 3 {
-            true => Ok(told),
+        let reported: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        match reported["cluster"]["wished_size"] == 3 && reported["cluster"]["voters"] == 3 {
+            true => Ok(reported),
             false => Err(format!("{output:?}")),
         }
     };
-    let told = set.deployment.until(status_of_leader).await;
+    let reported = set.deployment.until(status_of_leader).await;
     assert_eq!(
-        told["members"][0]["ordinal"].as_u64().map(|ordinal| ordinal < 3),
+        reported["members"][0]["ordinal"]
+            .as_u64()
+            .map(|ordinal| ordinal < 3),
         Some(true),
-        "{told}"
+        "{reported}"
     );
-    people_are_told(set, old).await;
+    check_status_output(set, old).await;
 }
 
 /// Checks that `almadia status` reports bootstrap, replacement, rejection and join events, even after a leader change
 /// or without a leader. `replaced` is the ID of the member that lost its disk.
-async fn people_are_told(mut set: StatefulSet, replaced: u64) {
+async fn check_status_output(mut set: StatefulSet, replaced: u64) {
     set.start(3);
     let rests = "in progress: idle: no membership change is needed\n";
     let refused = "recent event: rejected join request: almadia-3 cannot join: the target size is 3\n";
@@ -264,8 +266,8 @@ async fn people_are_told(mut set: StatefulSet, replaced: u64) {
         format!("replaced member {replaced:x}, which was removed\n"),
     ];
     let urls = set.deployment.urls.clone();
-    let told = tells(&urls[..3], &[rests, refused, &before[0], &before[1]]).await;
-    assert!(!told.contains("serve yet"), "{told}");
+    let reported = tells(&urls[..3], &[rests, refused, &before[0], &before[1]]).await;
+    assert!(!reported.contains("serve yet"), "{reported}");
     // A rejected member reports that itself, also to a client that knows only its address.
     let status = || almadia_at(&urls[3..], &["status", "--cluster"]);
     let rejection = [
@@ -294,13 +296,13 @@ async fn people_are_told(mut set: StatefulSet, replaced: u64) {
 async fn tells(urls: &[String], lines: &[&str]) -> String {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let told = String::from_utf8(almadia_at(urls, &["status"]).stdout).unwrap();
-        if lines.iter().all(|line| told.contains(line)) {
-            return told;
+        let reported = String::from_utf8(almadia_at(urls, &["status"]).stdout).unwrap();
+        if lines.iter().all(|line| reported.contains(line)) {
+            return reported;
         }
         assert!(
             Instant::now() < deadline,
-            "timed out waiting for {lines:?}\n{told}"
+            "timed out waiting for {lines:?}\n{reported}"
         );
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -331,8 +333,8 @@ async fn empty_member_waits_while_quorum_is_lost() {
     assert_eq!(probe(&set, 2, "/livez"), 200, "waiting must not cause a restart");
     assert_eq!(probe(&set, 2, "/readyz"), 503);
     let state = |ordinal: usize| {
-        let told = fetch(&set.deployment.urls[ordinal], "/metrics");
-        let states = told
+        let reported = fetch(&set.deployment.urls[ordinal], "/metrics");
+        let states = reported
             .lines()
             .filter(|line| line.starts_with("almadia_member_state{"));
         let now: Vec<String> = states
@@ -353,9 +355,12 @@ async fn empty_member_waits_while_quorum_is_lost() {
     assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");
     assert_eq!(client.status().await.unwrap().header.unwrap().cluster_id, cluster);
     wait_until_ready(&set.deployment, 2).await;
-    let told = fetch(&set.deployment.urls[2], "/metrics");
-    assert_eq!(value(&told, r#"almadia_member_state{state="member"}"#), 1.0);
-    assert_eq!(value(&told, r#"almadia_member_state{state="admission"}"#), 0.0);
+    let reported = fetch(&set.deployment.urls[2], "/metrics");
+    assert_eq!(value(&reported, r#"almadia_member_state{state="member"}"#), 1.0);
+    assert_eq!(
+        value(&reported, r#"almadia_member_state{state="admission"}"#),
+        0.0
+    );
 }
 
 /// Returns the status code of a probe, which must arrive within Kubernetes' time limit.
@@ -394,14 +399,14 @@ async fn rolling_restart_does_not_disrupt_clients() {
     assert!(
         gap < GAP_WITHOUT_TRANSFER,
         "{gap:?}\n{}",
-        set.deployment.last_words()
+        set.deployment.log_tails()
     );
     assert!(
         after.term - before.term <= led + 1,
         "{led} leaders were restarted, and terms went from {} to {}\n{}",
         before.term,
         after.term,
-        set.deployment.last_words()
+        set.deployment.log_tails()
     );
     assert!(slowest < STOP_MAX, "{slowest:?}");
     set.holds(&history, 5).await;

@@ -27,7 +27,7 @@ impl GrowingCluster {
             assert!(
                 Instant::now() < deadline,
                 "{put:?}\n{}",
-                self.deployment.last_words()
+                self.deployment.log_tails()
             );
         }
     }

@@ -57,13 +57,13 @@ impl CertificateDirectory {
 
     /// Like [`Self::issue`], for the given hosts.
     pub fn issue_for(&self, name: &str, authority: &IssuedCertificate, purpose: Purpose, hosts: &[&str]) {
-        let wish = CertificateParams {
+        let params = CertificateParams {
             name: name.to_owned(),
             hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
             purpose,
             validity: DAY,
         };
-        let made = issue::signed(&wish, authority).unwrap();
+        let made = issue::signed(&params, authority).unwrap();
         self.write(&format!("{name}.key"), &made.key);
         self.write(&format!("{name}.crt"), &made.certificate);
     }
@@ -165,7 +165,7 @@ impl TlsCluster {
     /// Waits until a client is served.
     async fn serves(&self, tls: &TlsArguments) {
         if let Err(error) = put_once(&self.urls, tls, "ready", PATIENCE).await {
-            panic!("{error}\n{}", self.deployment.last_words());
+            panic!("{error}\n{}", self.deployment.log_tails());
         }
     }
 }
@@ -225,7 +225,7 @@ async fn shows(secured: &TlsCluster, files: &TlsArguments, path: &Path) {
             assert!(
                 Instant::now() < deadline,
                 "{url} does not show {wanted:?}\n{}",
-                secured.deployment.last_words()
+                secured.deployment.log_tails()
             );
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -244,7 +244,7 @@ async fn lets_in(secured: &TlsCluster, files: &TlsArguments, wanted: bool) {
             assert!(
                 Instant::now() < deadline,
                 "{url}: {served:?}\n{}",
-                secured.deployment.last_words()
+                secured.deployment.log_tails()
             );
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

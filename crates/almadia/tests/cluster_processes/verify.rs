@@ -76,7 +76,7 @@ async fn verify_passes_with_expected_output() {
     let output = almadia_at(&deployment.urls[..1], &["verify"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     println!("{text}");
-    assert_eq!(without_numbers(&text), LINES, "{}", deployment.last_words());
+    assert_eq!(without_numbers(&text), LINES, "{}", deployment.log_tails());
     succeeded(&output);
     let terms: Vec<u64> = text
         .lines()
@@ -161,8 +161,8 @@ fn disruptive_verify_loses_no_writes_on_local_cluster() {
 async fn verify_skips_unconfigured_faults_and_repairs_injected_ones() {
     let (deployment, _) = Deployment::of_three().await;
     let place = tempfile::tempdir().unwrap();
-    let told = place.path().join("told");
-    let note = |word: &str| format!("echo {word} $MEMBER $ORDINAL >>{}", told.display());
+    let recorded = place.path().join("told");
+    let note = |word: &str| format!("echo {word} $MEMBER $ORDINAL >>{}", recorded.display());
     let output = deployment.almadia(&[
         "verify",
         "--disruptive",
@@ -191,11 +191,13 @@ async fn verify_skips_unconfigured_faults_and_repairs_injected_ones() {
             .contains("exited with code 3"),
         "{summary}"
     );
-    let told = std::fs::read_to_string(&told).unwrap();
-    let lines: Vec<&str> = told.lines().collect();
-    let [fill, free] = lines[..] else { panic!("{told}") };
+    let recorded = std::fs::read_to_string(&recorded).unwrap();
+    let lines: Vec<&str> = recorded.lines().collect();
+    let [fill, free] = lines[..] else {
+        panic!("{recorded}")
+    };
     let member = fill.strip_prefix("fill ").unwrap();
-    assert_eq!(free.strip_prefix("free "), Some(member), "{told}");
+    assert_eq!(free.strip_prefix("free "), Some(member), "{recorded}");
     let (name, ordinal) = member.split_once(' ').unwrap();
     assert_eq!(name, format!("almadia-{ordinal}"));
 }
@@ -209,8 +211,8 @@ async fn disruptive_verify_uses_operator_commands() {
     let errand = place.path().join("errand");
     let asks = |what: &str| {
         let file = errand.display();
-        let told = format!("echo {what} $ORDINAL$SIZE >{file}.new && mv {file}.new {file}");
-        format!("--{what}-command={told} && while [ -e {file} ]; do sleep 0.02; done")
+        let recorded = format!("echo {what} $ORDINAL$SIZE >{file}.new && mv {file}.new {file}");
+        format!("--{what}-command={recorded} && while [ -e {file} ]; do sleep 0.02; done")
     };
     let mut suite = Command::new(PROGRAM)
         .args(["verify", "--disruptive", "--lang=en", "-o=json"])
@@ -222,12 +224,12 @@ async fn disruptive_verify_uses_operator_commands() {
         .unwrap();
     let (began, mut done) = (Instant::now(), Vec::new());
     while suite.try_wait().unwrap().is_none() {
-        if let Ok(told) = std::fs::read_to_string(&errand) {
-            set.does(&told).await;
-            done.push(told.split(' ').next().unwrap().to_owned());
+        if let Ok(recorded) = std::fs::read_to_string(&errand) {
+            set.does(&recorded).await;
+            done.push(recorded.split(' ').next().unwrap().to_owned());
             std::fs::remove_file(&errand).unwrap();
         }
-        assert!(began.elapsed() < 3 * PATIENCE, "{}", set.deployment.last_words());
+        assert!(began.elapsed() < 3 * PATIENCE, "{}", set.deployment.log_tails());
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     println!("{done:?} in {:?}", began.elapsed());

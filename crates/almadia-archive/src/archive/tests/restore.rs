@@ -20,7 +20,7 @@ use super::*;
 
 /// A store that records its history as steps.
 struct RecordingStore {
-    keeper: DiskStore,
+    disk_store: DiskStore,
     store: Store,
     index: u64,
     steps: Vec<HistoryStep>,
@@ -28,9 +28,9 @@ struct RecordingStore {
 
 impl RecordingStore {
     fn new() -> Self {
-        let (keeper, store) = DiskStore::open(Arc::new(MemDisk::new()), Options::default()).unwrap();
+        let (disk_store, store) = DiskStore::open(Arc::new(MemDisk::new()), Options::default()).unwrap();
         let mut recorder = Self {
-            keeper,
+            disk_store,
             store,
             index: 0,
             steps: Vec::new(),
@@ -92,7 +92,7 @@ impl RecordingStore {
     }
 
     fn put_snapshot(&mut self, location: &TestLocation) -> PathBuf {
-        let source = ArchiveSource::new(self.keeper.snapshot(&self.store.publish()).unwrap());
+        let source = ArchiveSource::new(self.disk_store.snapshot(&self.store.publish()).unwrap());
         let mut bytes = Vec::new();
         while (bytes.len() as u64) < source.bytes() {
             bytes.extend(source.read(bytes.len() as u64, 1 << 20).unwrap());

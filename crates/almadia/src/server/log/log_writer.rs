@@ -109,7 +109,7 @@ impl Shared {
 
     /// Runs the writer thread's main loop until the process exits.
     fn write_all(&self, name: &str, mut sink: impl Write) {
-        let (mut told, mut is_torn) = (0, false);
+        let (mut reported, mut is_torn) = (0, false);
         loop {
             let mut message = self.next();
             if is_torn {
@@ -125,13 +125,13 @@ impl Shared {
             }
             let is_empty = self.done();
             let lost = self.lost.load(Ordering::Relaxed);
-            if is_whole && is_empty && lost > told {
+            if is_whole && is_empty && lost > reported {
                 tracing::warn!(
                     output = name,
-                    messages = lost - told,
+                    messages = lost - reported,
                     "dropped log messages because the log output was blocked or failed"
                 );
-                told = lost;
+                reported = lost;
             }
         }
     }
@@ -241,7 +241,7 @@ mod tests {
         }
     }
 
-    fn told() -> (LogWriter, Receiver<Vec<u8>>, Sender<io::Result<usize>>) {
+    fn scripted_writer() -> (LogWriter, Receiver<Vec<u8>>, Sender<io::Result<usize>>) {
         let (asked, asks) = channel();
         let (answer, answers) = channel();
         let log_writer = LogWriter::start("test".to_owned(), ScriptedWriter { asked, answers }).unwrap();
@@ -251,7 +251,7 @@ mod tests {
     /// Memory must stay bounded, and callers must not wait repeatedly.
     #[test]
     fn blocked_output_drops_and_counts_messages() {
-        let (log_writer, asks, answer) = told();
+        let (log_writer, asks, answer) = scripted_writer();
         log_writer.put(b"first");
         assert_eq!(asks.recv().unwrap(), b"first");
         let message = vec![b'x'; WAITING_BYTES_MAX / 4];
@@ -270,7 +270,7 @@ mod tests {
     /// A line that a full disk has truncated must not corrupt the next one.
     #[test]
     fn failed_write_loses_only_that_message() {
-        let (log_writer, asks, answer) = told();
+        let (log_writer, asks, answer) = scripted_writer();
         for message in ["one\n", "two\n", "three\n"] {
             log_writer.put(message.as_bytes());
         }

@@ -70,17 +70,17 @@ impl LatencyProbe {
     /// would not share this machine.
     pub fn begin(who: &ProbeTarget, resident_bytes: impl Fn() -> u64 + Send + 'static) -> Self {
         let (who, over) = (who.clone(), Arc::new(AtomicBool::new(false)));
-        let (tell, told) = mpsc::channel();
+        let (tx, rx) = mpsc::channel();
         let is_over = over.clone();
         let thread = std::thread::spawn(move || {
             #[cfg(target_os = "linux")]
             let id = Some(rustix::thread::gettid());
             #[cfg(not(target_os = "linux"))]
             let id = None;
-            tell.send(id).expect("the caller waits");
+            tx.send(id).expect("the caller waits");
             put_while(&who, |_| !is_over.load(Ordering::Relaxed), resident_bytes)
         });
-        let own = told.recv().expect("it sends its id");
+        let own = rx.recv().expect("it sends its id");
         if let Some(own) = own.filter(|_| sized(false, true)) {
             others_give_way(own);
         }

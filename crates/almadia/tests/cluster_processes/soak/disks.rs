@@ -49,7 +49,7 @@ async fn cluster_survives_temporarily_full_disk() {
         assert!(
             soak.deployment.cluster.is_running(SMALL),
             "{}",
-            soak.deployment.last_words()
+            soak.deployment.log_tails()
         );
         soak.recorder
             .disturbed(begun, format!("disk full by {filled} bytes"));
@@ -94,7 +94,7 @@ async fn full_disk_rejects_writes_serves_reads_and_recovers() {
             deployment.cluster.pid(SMALL),
             pid,
             "it was started again\n{}",
-            deployment.last_words()
+            deployment.log_tails()
         );
     }
     deployment.caught_up().await;
@@ -116,10 +116,10 @@ async fn until_put<T>(
             ..PutRequest::default()
         };
         let answer = client.put(put).await.map(|_| ());
-        let told = format!("{answer:?}");
+        let description = format!("{answer:?}");
         match wanted(answer) {
             Some(found) => return found,
-            None => assert!(Instant::now() < deadline, "still {told}"),
+            None => assert!(Instant::now() < deadline, "still {description}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }

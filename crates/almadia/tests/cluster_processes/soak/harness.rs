@@ -19,8 +19,8 @@ const ANSWERED_PER_SECOND_MIN: usize = 5;
 
 /// Returns the duration of the fault injection phase.
 pub fn seconds() -> u64 {
-    let told = std::env::var("ALMADIA_SOAK_SECONDS").ok();
-    told.and_then(|text| text.parse().ok()).unwrap_or(4)
+    let configured = std::env::var("ALMADIA_SOAK_SECONDS").ok();
+    configured.and_then(|text| text.parse().ok()).unwrap_or(4)
 }
 
 /// The cluster and history recorder of a soak test.
@@ -62,8 +62,8 @@ impl SoakHarness {
         load.clients_end().await;
         let revision = self.deployment.caught_up().await;
         load.watchers_end(&self.recorder, revision).await;
-        let (last_words, history) = (self.deployment.last_words(), self.recorder.take());
-        judge(&history, &last_words);
+        let (log_tails, history) = (self.deployment.log_tails(), self.recorder.take());
+        judge(&history, &log_tails);
     }
 }
 
@@ -126,7 +126,7 @@ impl SoakLoad {
     /// Waits until every member's watcher has reached `revision`.
     pub async fn watchers_end(mut self, recorder: &Recorder, revision: i64) {
         let deadline = Instant::now() + crate::deployment::PATIENCE;
-        while recorder.told_by_all() < revision {
+        while recorder.delivered_by_all() < revision {
             assert!(
                 Instant::now() < deadline,
                 "not every member tells of revision {revision}"
@@ -144,7 +144,7 @@ impl SoakLoad {
 }
 
 /// Asserts that the history has no violations and enough operations.
-pub fn judge(history: &History, last_words: &str) {
+pub fn judge(history: &History, log_tails: &str) {
     let answered = history
         .calls
         .iter()
@@ -177,7 +177,7 @@ pub fn judge(history: &History, last_words: &str) {
         let path = keep(history);
         let list: Vec<String> = findings.iter().map(Finding::to_string).collect();
         panic!(
-            "{} findings, history in {path}:\n{}\n{last_words}",
+            "{} findings, history in {path}:\n{}\n{log_tails}",
             list.len(),
             list.join("\n")
         );

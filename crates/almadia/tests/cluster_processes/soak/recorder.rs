@@ -20,7 +20,7 @@ pub struct Recorder {
 struct Observations {
     history: History,
     /// The highest revision that each member's watcher has observed, by ordinal.
-    told: BTreeMap<usize, Revision>,
+    delivered: BTreeMap<usize, Revision>,
 }
 
 impl Recorder {
@@ -75,22 +75,28 @@ impl Recorder {
             });
         }
         let last = events.last().map_or(received.revision, revision);
-        let told = seen.told.entry(member).or_default();
-        *told = (*told).max(last);
+        let delivered = seen.delivered.entry(member).or_default();
+        *delivered = (*delivered).max(last);
     }
 
     /// Returns the highest revision that the member's watcher has observed.
-    pub fn told(&self, member: usize) -> Revision {
-        self.seen.lock().unwrap().told.get(&member).copied().unwrap_or(1)
+    pub fn delivered(&self, member: usize) -> Revision {
+        self.seen
+            .lock()
+            .unwrap()
+            .delivered
+            .get(&member)
+            .copied()
+            .unwrap_or(1)
     }
 
     /// Returns the highest revision that all members' watchers have observed.
-    pub fn told_by_all(&self) -> Revision {
+    pub fn delivered_by_all(&self) -> Revision {
         let seen = self.seen.lock().unwrap();
-        if seen.told.len() < self.members {
+        if seen.delivered.len() < self.members {
             return 1;
         }
-        seen.told.values().min().copied().unwrap_or(1)
+        seen.delivered.values().min().copied().unwrap_or(1)
     }
 
     /// Records a fault that has just ended.

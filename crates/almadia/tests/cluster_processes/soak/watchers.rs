@@ -32,7 +32,7 @@ pub async fn witness(
         let request = WatchCreateRequest {
             key: "\0".into(),
             range_end: "\0".into(),
-            start_revision: recorder.told(member) + 1,
+            start_revision: recorder.delivered(member) + 1,
             prev_kv: true,
             ..WatchCreateRequest::default()
         };
@@ -51,7 +51,7 @@ pub async fn some(recorder: Arc<Recorder>, member: usize, url: String, mut stopp
     let channel = channel(&url);
     let mut rng = new_rng();
     while !*stopped.borrow() {
-        let newest = recorder.told(member) as u64;
+        let newest = recorder.delivered(member) as u64;
         let start = match rng.below(3) {
             0 => 0,
             _ => (newest + REVISIONS_BACK / 2)

@@ -253,7 +253,7 @@ impl Client {
     async fn compacts(&mut self) {
         let nap = self.rng.below(400);
         tokio::time::sleep(Duration::from_millis(nap)).await;
-        let revision = self.recorder.told_by_all() - KEPT_REVISIONS;
+        let revision = self.recorder.delivered_by_all() - KEPT_REVISIONS;
         if revision > 1 {
             let physical = false;
             self.ask(CompactionRequest { revision, physical }).await;

@@ -88,9 +88,9 @@ fn watch_resumes_on_another_member() {
     second.break_watch_after(0);
     second.put("k3", "3");
     assert_eq!(watch.line(), "4\tPUT\tk3\t3\n");
-    let (rest, told, code) = watch.interrupt();
+    let (rest, diagnostics, code) = watch.interrupt();
     assert_eq!((rest.as_str(), code), ("", 0));
-    assert!(told.contains("reconnecting to resume"), "{told}");
+    assert!(diagnostics.contains("reconnecting to resume"), "{diagnostics}");
 }
 
 #[test]
