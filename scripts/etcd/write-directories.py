@@ -6,24 +6,18 @@
 The space that etcd preallocates at the end of each file is left out.
 """
 
-import base64
 import shutil
 import struct
-import subprocess
 import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from lib.cluster import Cluster, MemberSpec
-from lib.member import Member
+from lib.process import run
 
 OUTPUT = Path(__file__).resolve().parents[2] / "crates/almadia/tests/etcd_directories"
 # Nothing listens on these ports.
 THREE = ",".join(f"{name}=http://127.0.0.1:{port}" for port, name in enumerate("abc", 1))
-
-
-def put_color(member: Member, color: str) -> None:
-    member.call("kv/put", key=base64.b64encode(b"color").decode(), value=base64.b64encode(color.encode()).decode())
 
 
 def keep(directory: Path, name: str) -> None:
@@ -42,17 +36,13 @@ def keep(directory: Path, name: str) -> None:
         target.write_bytes(data)
 
 
-def run(*command: object) -> None:
-    subprocess.run([str(word) for word in command], check=True, capture_output=True)
-
-
 def main(tools: Path) -> None:
     shutil.rmtree(OUTPUT, ignore_errors=True)
     etcd = MemberSpec(binary=str(tools / "etcd"))
     for color, members in [("red", "ab"), ("tan", "c")]:
         with Cluster([etcd]) as cluster:
             cluster.start()
-            put_color(cluster[0], color)
+            cluster[0].put("color", color)
             snapshot = cluster.root / "snapshot.db"
             run(tools / "etcdctl", f"--endpoints={cluster.endpoints}", "snapshot", "save", snapshot)
             restore = [tools / "etcdutl", "snapshot", "restore", snapshot]
@@ -68,7 +58,7 @@ def main(tools: Path) -> None:
                 keep(cluster[0].data_dir, "stopped-red-alone")
     with Cluster([MemberSpec(binary=etcd.binary, flags=["--backend-batch-interval=1h"])]) as cluster:
         cluster.start()
-        put_color(cluster[0], "red")
+        cluster[0].put("color", "red")
         cluster[0].kill()
         keep(cluster[0].data_dir, "killed-alone")
     with Cluster([etcd] * 2) as cluster:

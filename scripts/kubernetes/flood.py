@@ -9,9 +9,7 @@ import collections
 import contextlib
 import dataclasses
 import datetime
-import http.client
 import itertools
-import json
 import math
 import os
 import random
@@ -20,7 +18,6 @@ import subprocess
 import sys
 import threading
 import time
-import urllib.parse
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -33,6 +30,7 @@ default_to_release()
 from harness import ETCD_FLAGS, Options, Row, main, member_spec
 from processes import MemberUsage, almadia
 
+from lib.client import REQUEST_ERRORS
 from lib.cluster import Cluster
 from lib.control_plane import ControlPlane
 from lib.member import Member
@@ -48,28 +46,6 @@ RENEWAL_INTERVAL_SECONDS = 0.5
 # A kubelet gives up a renewal after this.
 REQUEST_TIMEOUT_SECONDS = 10
 FILL_SECONDS_MAX, TOP_GOAL_SECONDS = 300, 5
-
-
-class Client:
-    """One connection to the API server."""
-
-    def __init__(self, plane: ControlPlane) -> None:
-        address = urllib.parse.urlsplit(plane.url).netloc
-        self._connection = http.client.HTTPSConnection(address, timeout=REQUEST_TIMEOUT_SECONDS, context=plane.tls)
-        self._headers = {"Authorization": f"Bearer {plane.token}", "Content-Type": "application/json"}
-
-    def send(self, method: str, path: str, body: Any = None) -> Any:
-        """Raises OSError with the server's message."""
-        try:
-            self._connection.request(method, path, body and json.dumps(body), self._headers)
-            response = self._connection.getresponse()
-            content = response.read()
-        except (OSError, http.client.HTTPException) as error:
-            self._connection.close()
-            raise ConnectionError(repr(error)) from error
-        if response.status >= 300:
-            raise OSError(f"{response.status}: {content[:300].decode(errors='replace')}")
-        return json.loads(content)
 
 
 @dataclasses.dataclass
@@ -99,7 +75,7 @@ def config_map_flood(options: Options) -> Iterator[Row]:
     for name, binary in options.systems().items():
         with (
             small_cluster(binary, volume_mib, name == "etcd") as cluster,
-            ControlPlane(cluster, controllers=False) as plane,
+            ControlPlane(cluster) as plane,
         ):
             if name != "etcd":
                 almadia("quota", "preset", "kubernetes", f"--endpoints={cluster.endpoints}")
@@ -155,12 +131,12 @@ def observe(cluster: Cluster, plane: ControlPlane, full_seconds: int, *, has_top
     seen, stop, threads = Observed(), threading.Event(), []
 
     def spawn(work: Callable[..., None], *arguments: object) -> None:
-        threads.append(threading.Thread(target=work, args=(Client(plane), seen, stop, *arguments), daemon=True))
+        threads.append(threading.Thread(target=work, args=(plane, seen, stop, *arguments), daemon=True))
         threads[-1].start()
 
     try:
         for namespace, name in LEASES:
-            spawn(renew, *create_lease(Client(plane), namespace, name))
+            spawn(renew, *create_lease(plane, namespace, name))
         time.sleep(1)
         began, full_at = time.monotonic(), math.inf
         for number in range(FLOOD_CLIENTS):
@@ -181,25 +157,25 @@ def observe(cluster: Cluster, plane: ControlPlane, full_seconds: int, *, has_top
     return seen
 
 
-def create_lease(client: Client, namespace: str, name: str) -> tuple[str, Any]:
-    wait_for(f"the namespace {namespace}", lambda: client.send("GET", f"/api/v1/namespaces/{namespace}"))
+def create_lease(plane: ControlPlane, namespace: str, name: str) -> tuple[str, Any]:
+    wait_for(f"the namespace {namespace}", lambda: plane.get(f"/api/v1/namespaces/{namespace}"))
     path = f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases"
     spec = {"holderIdentity": name, "leaseDurationSeconds": 40}
-    return f"{path}/{name}", client.send("POST", path, {"metadata": {"name": name}, "spec": spec})
+    return f"{path}/{name}", plane.request("POST", path, {"metadata": {"name": name}, "spec": spec})
 
 
-def renew(client: Client, seen: Observed, stop: threading.Event, path: str, lease: Any) -> None:
+def renew(plane: ControlPlane, seen: Observed, stop: threading.Event, path: str, lease: Any) -> None:
     while not stop.wait(RENEWAL_INTERVAL_SECONDS):
         began = time.monotonic()
         lease["spec"]["renewTime"] = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
         try:
-            lease = client.send("PUT", path, lease)
-        except OSError as error:
+            lease = plane.request("PUT", path, lease, REQUEST_TIMEOUT_SECONDS)
+        except REQUEST_ERRORS as error:
             seen.renewal_failures.append(str(error))
         seen.renewal_seconds.append(time.monotonic() - began)
 
 
-def flood(client: Client, seen: Observed, stop: threading.Event, number: int) -> None:
+def flood(plane: ControlPlane, seen: Observed, stop: threading.Event, number: int) -> None:
     """Every fourth request overwrites a ConfigMap, and every second one once the store is full."""
     created: list[str] = []
     for count in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
@@ -208,12 +184,12 @@ def flood(client: Client, seen: Observed, stop: threading.Event, number: int) ->
         body = {"metadata": {"name": name}, "data": {"value": secrets.token_urlsafe(CONFIG_MAP_BYTES * 3 // 4)}}
         try:
             if is_update:
-                client.send("PUT", f"{CONFIG_MAPS}/{name}", body)
+                plane.request("PUT", f"{CONFIG_MAPS}/{name}", body, REQUEST_TIMEOUT_SECONDS)
             else:
-                client.send("POST", CONFIG_MAPS, body)
+                plane.request("POST", CONFIG_MAPS, body, REQUEST_TIMEOUT_SECONDS)
                 created.append(name)
             seen.flood["updated" if is_update else "created"] += 1
-        except OSError as error:
+        except REQUEST_ERRORS as error:
             seen.flood["refused"] += 1
             seen.first_refusal = seen.first_refusal or str(error)
             stop.wait(0.02)

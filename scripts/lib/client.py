@@ -94,9 +94,12 @@ class Client:
         found = self.call("kv/range", key=encode(key), **request).get("kvs")
         return decode(found[0].get("value", "")) if found else None
 
+    def pairs(self, prefix: str = "", **request: Any) -> list[Any]:
+        """Returns keys as the gateway encodes them, with their values, revisions, versions and leases."""
+        return list(self.call("kv/range", **prefix_range(prefix), **request).get("kvs", []))
+
     def get_prefix(self, prefix: str = "", **request: Any) -> dict[str, str]:
-        found = self.call("kv/range", **prefix_range(prefix), **request).get("kvs", [])
-        return {decode(one["key"]): decode(one.get("value", "")) for one in found}
+        return {decode(one["key"]): decode(one.get("value", "")) for one in self.pairs(prefix, **request)}
 
     def delete(self, key: str | bytes, **request: Any) -> int:
         """Returns the revision."""

@@ -66,7 +66,11 @@ def make_timeouts_retryable() -> None:
 
 
 def wait_for(
-    what: str, probe: Callable[[], T | None], timeout: float = 60, on_timeout: Callable[[str], NoReturn] = retryable
+    what: str,
+    probe: Callable[[], T | None],
+    timeout: float = 60,
+    on_timeout: Callable[[str], NoReturn] = retryable,
+    interval: float = 0.05,
 ) -> T:
     """Returns the first true result of `probe`, ignoring its OSErrors. By default, a timeout is retryable.
 
@@ -79,4 +83,4 @@ def wait_for(
                 return result
         if time.monotonic() >= deadline:
             on_timeout(f"timed out after {timeout:g} s waiting for {what}")
-        time.sleep(0.05)
+        time.sleep(interval)

@@ -112,4 +112,4 @@ def repeated(action: Callable[[], object], pause: float) -> Iterator[None]:
             yield
         finally:
             stopped.set()
-        running.result()
+            running.result()

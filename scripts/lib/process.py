@@ -1,5 +1,6 @@
 """Runs programs other than members. They inherit none of the caller's endpoints, credentials or proxies."""
 
+import abc
 import os
 import re
 import shlex
@@ -13,6 +14,9 @@ from .outcome import fail, retryable, wait_for
 
 # Matches the log of a program that lost the race for a port, or of an API server that started too slowly.
 RETRYABLE_EXIT = r'address already in use|PostStartHook "[^"]+" failed: .*(timed out|deadline exceeded)'
+
+# Those whose `with` block has not ended. A failed test shows their logs.
+OPEN_PROCESSES: list["Process"] = []
 
 T = TypeVar("T")
 
@@ -41,7 +45,22 @@ def run(
     return done
 
 
-class Process:
+class Supervised(abc.ABC):
+    @abc.abstractmethod
+    def check_running(self) -> None:
+        """Ends the test if a process has exited."""
+
+    def wait_for(self, what: str, probe: Callable[[], T | None], timeout: float = 180, **options: Any) -> T:
+        """Like `outcome.wait_for`, but does not take a crash for a timeout."""
+
+        def checked_probe() -> T | None:
+            self.check_running()
+            return probe()
+
+        return wait_for(what, checked_probe, timeout, **options)
+
+
+class Process(Supervised):
     """A program in the background. Entering the `with` block starts it, and leaving it kills it.
 
     `directory` is its working directory and its home, and has its log. `options` are those of Popen.
@@ -59,10 +78,12 @@ class Process:
 
     def __enter__(self) -> Self:
         self.start()
+        OPEN_PROCESSES.append(self)
         return self
 
     def __exit__(self, *_: object) -> None:
         self.kill()
+        OPEN_PROCESSES.remove(self)
 
     def start(self) -> None:
         """Returns when the program is ready. Can be called again after `kill` or `stop`."""
@@ -98,18 +119,5 @@ class Process:
         if self.process.poll() is not None:
             (retryable if re.search(RETRYABLE_EXIT, self.output(), re.IGNORECASE) else fail)(self._describe_exit())
 
-    def wait_for(self, what: str, probe: Callable[[], T | None], timeout: float = 60) -> T:
-        return wait_while_running(self.check_running, what, probe, timeout)
-
     def _describe_exit(self) -> str:
         return f"{self.name} exited with code {self.process.returncode}:\n{self.output()[-3000:]}"
-
-
-def wait_while_running(check: Callable[[], None], what: str, probe: Callable[[], T | None], timeout: float) -> T:
-    """Like `outcome.wait_for`, but calls `check` before each probe, so that a crash is not taken for a timeout."""
-
-    def checked_probe() -> T | None:
-        check()
-        return probe()
-
-    return wait_for(what, checked_probe, timeout)

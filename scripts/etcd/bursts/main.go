@@ -1,4 +1,4 @@
-// Sends one burst through etcd's Go client, while other calls share its connection. See scripts/interop/bursts.py.
+// Sends one burst through etcd's Go client, while other calls share its connection. See tests/interop/test_bursts.py.
 package main
 
 import (

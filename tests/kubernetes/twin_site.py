@@ -1,4 +1,4 @@
-"""Runs one of each workload in a namespace, and describes how they behave. Used by undo-twin.py.
+"""Runs one of each workload in a namespace, and describes how they behave.
 
 There are no real nodes, so `Site.tick` stands in for the kubelet, and for the operator of the custom resource.
 """
@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from lib.control_plane import ControlPlane
-from lib.undo_drill import metadata
+
+from .objects import metadata
 
 GROUPS = {
     "v1": "ConfigMap Endpoints Namespace PersistentVolume PersistentVolumeClaim Pod ReplicationController Secret "

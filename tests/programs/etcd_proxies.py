@@ -5,10 +5,12 @@ import os
 import subprocess
 from pathlib import Path
 
-from program import SCRIPTS, Program
-
 from lib.member import LOOPBACK, free_port
 from lib.outcome import skip
+from lib.process import run
+from lib.tools import SCRIPTS
+
+from .program import Program
 
 
 class Proxy(Program):
@@ -20,7 +22,7 @@ class Proxy(Program):
         etcd = self._find_etcd()
         self.address = f"{LOOPBACK}:{free_port()}"
         self.etcdctl = [str(etcd.with_name("etcdctl")), f"--endpoints={self.address}"]
-        flags = [f"--listen-addr={self.address}", f"--endpoints={','.join(self.addresses)}"]
+        flags = [f"--listen-addr={self.address}", f"--endpoints={self.addresses}"]
         self.spawn("proxy", [etcd, *self.arguments(), *flags])
         self.wait_for("the proxy", lambda: self.read("absent") is None)
         self.spawn("watch", [*self.etcdctl, "watch", "--prefix", "--rev=1", "key-"])
@@ -34,7 +36,7 @@ class Proxy(Program):
         return self.directory / "bin/etcd"
 
     def _run(self, *arguments: str) -> str:
-        done = subprocess.run([*self.etcdctl, *arguments], env={}, capture_output=True, text=True, check=False)
+        done = run(*self.etcdctl, *arguments, code=None)
         if done.returncode:
             raise OSError(done.stderr)
         return done.stdout.strip()
@@ -47,7 +49,7 @@ class Proxy(Program):
 
     def watched(self, key: str) -> str | None:
         # Each event has three lines: type, key and value. The last line may be incomplete.
-        lines = self.log("watch").read_text().split("\n")[:-1]
+        lines = self.processes["watch"].output().split("\n")[:-1]
         return lines[lines.index(key) + 1] if key in lines[:-1] else None
 
 

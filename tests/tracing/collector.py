@@ -1,20 +1,15 @@
-"""Builds and runs the OpenTelemetry Collector of collector/, and reads the spans that it has received."""
+"""Builds and runs the OpenTelemetry Collector of scripts/tracing/collector, and reads the spans that it receives."""
 
 import dataclasses
 import json
-import os
-import shutil
-import signal
 import socket
-import subprocess
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
 
 from lib.cluster import Certificates
 from lib.member import LOOPBACK, free_port
-from lib.outcome import retryable, skip, wait_for
-
-CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "almadia-tools"
+from lib.process import Process
+from lib.tools import SCRIPTS, go_program
 
 
 @dataclasses.dataclass(frozen=True)
@@ -28,38 +23,18 @@ class Span:
     attributes: dict[str, Any]
 
 
-def build() -> Path:
-    """Returns the collector's binary. The first build takes minutes; later ones find it up to date."""
-    if not shutil.which("go"):
-        skip("the collector needs Go to be built, and there is none")
-    source, binary = Path(__file__).with_name("collector"), CACHE / "otelcol"
-    if subprocess.run(["go", "mod", "download"], cwd=source, check=False).returncode:
-        skip("the collector's Go modules are unavailable")
-    subprocess.run(["go", "build", "-trimpath", "-ldflags", "-s -w", "-o", binary, "."], cwd=source, check=True)
-    return binary
-
-
 def attributes(owner: dict[str, Any]) -> dict[str, Any]:
     return {pair["key"]: next(iter(pair["value"].values()), None) for pair in owner.get("attributes", [])}
 
 
-class Collector:
-    """Receives OTLP/gRPC on `address`, `tls_address` and `socket`, into a file. Leaving the `with` block kills it."""
+class Collector(Process):
+    """Receives OTLP/gRPC on `address`, `tls_address` and `socket`, into a file."""
 
-    def __init__(self, binary: Path, directory: Path) -> None:
-        self._binary, self._directory, self._port = binary, directory, free_port()
+    def __init__(self, directory: Path) -> None:
+        binary, self._port = go_program("otelcol", SCRIPTS / "tracing/collector"), free_port()
         self.address, self.socket = f"{LOOPBACK}:{self._port}", directory / "otlp.sock"
         self.tls_address, self.certificates = f"{LOOPBACK}:{free_port()}", Certificates(directory, set())
         self._output = directory / "spans.json"
-        self._process: subprocess.Popen[bytes] | None = None
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.kill()
-
-    def start(self) -> None:
         files = self.certificates
         tls = {"cert_file": str(files.member_cert), "key_file": str(files.member_key), "client_ca_file": str(files.ca)}
         receivers = {
@@ -72,33 +47,18 @@ class Collector:
             "exporters": {"file": {"path": str(self._output), "append": True, "flush_interval": "100ms"}},
             "service": {"pipelines": {"traces": {"receivers": list(receivers), "exporters": ["file"]}}},
         }
-        config = self._directory / "collector.yaml"
-        config.write_text(json.dumps(settings))
-        self.socket.unlink(missing_ok=True)
-        process = self._process = subprocess.Popen([self._binary, f"--config=file:{config}"], env={})
+        (directory / "collector.yaml").write_text(json.dumps(settings))
+        super().__init__([binary, "--config=file:collector.yaml"], directory)
 
-        def listens() -> bool:
-            if process.poll() is not None:
-                retryable(f"the collector exited with code {process.returncode}")
-            socket.create_connection((LOOPBACK, self._port), timeout=10).close()
-            return self.socket.exists()
-
-        wait_for("the collector", listens)
-
-    def pause(self) -> None:
-        assert self._process
-        self._process.send_signal(signal.SIGSTOP)
-
-    def resume(self) -> None:
-        assert self._process
-        self._process.send_signal(signal.SIGCONT)
+    def wait_until_ready(self) -> None:
+        self.wait_for("the collector's port", lambda: socket.create_connection((LOOPBACK, self._port), 10)).close()
+        self.wait_for("the collector's socket", self.socket.exists)
 
     def kill(self) -> None:
         """Also deletes the received spans, because their last line may be incomplete."""
-        if self._process:
-            self._process.kill()
-            self._process.wait()
+        super().kill()
         self._output.unlink(missing_ok=True)
+        self.socket.unlink(missing_ok=True)
 
     def text(self) -> str:
         """Returns everything that was received, as JSON lines."""

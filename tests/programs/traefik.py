@@ -1,8 +1,11 @@
 """Runs Traefik, which watches the cluster for its routes."""
 
-from program import Program, conda_program, fetch
+import random
 
 from lib.member import LOOPBACK, free_port
+from lib.tools import conda_program
+
+from .program import REQUEST_TIMEOUT_SECONDS, Program, fetch
 
 PACKAGE = "traefik=3.7.1"
 
@@ -15,7 +18,7 @@ class Traefik(Program):
         self.url = f"http://{address}"
         self.wait_for("the first route to be stored", self._store_first_route)
         flags = [f"--entryPoints.web.address={address}", "--ping.manualRouting=true", "--ping.entryPoint=web"]
-        flags += [f"--providers.etcd.endpoints={','.join(self.addresses)}"]
+        flags += [f"--providers.etcd.endpoints={self.addresses}"]
         flags += ["--providers.providersThrottleDuration=100ms"]
         flags += ["--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"]
         self.spawn("traefik", [conda_program("traefik", PACKAGE), *flags])
@@ -30,7 +33,8 @@ class Traefik(Program):
         self.store_put({f"{router}/rule": f"Path(`/{key}/{value}`)", f"{router}/service": "ping@internal"})
 
     def read(self, key: str) -> str | None:
-        rule = self.store_get(f"traefik/http/routers/{key}/rule")
+        member = random.choice(self.cluster.members)
+        rule = member.get(f"traefik/http/routers/{key}/rule", timeout=REQUEST_TIMEOUT_SECONDS)
         return rule and rule.removeprefix(f"Path(`/{key}/").removesuffix("`)")
 
     def watched(self, key: str) -> str | None:

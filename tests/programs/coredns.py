@@ -4,9 +4,10 @@ import json
 import socket
 import struct
 
-from program import REQUEST_TIMEOUT_SECONDS, Program, conda_program
-
 from lib.member import LOOPBACK, free_port
+from lib.tools import conda_program
+
+from .program import REQUEST_TIMEOUT_SECONDS, Program
 
 PACKAGE = "coredns=1.8.4"
 # RFC 1035, sections 3.2.2, 3.2.4 and 4.1.1.

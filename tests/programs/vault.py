@@ -4,10 +4,11 @@ import itertools
 import json
 from typing import Any
 
-from program import Program, conda_program, fetch, send
-
 from lib.member import LOOPBACK, free_port
 from lib.outcome import retryable
+from lib.tools import conda_program
+
+from .program import Program, fetch, send
 
 PACKAGE = "vault=1.21.4"
 
@@ -66,7 +67,7 @@ class Vault(Program):
     def after_failover(self) -> None:
         """Stops the active server, so that the standby must acquire the lock and serve the reads."""
         self._find_active()
-        self.terminate(self.active)
+        self.processes.pop(self.active).process.terminate()
         del self.servers[self.active]
         self._find_active()
 

@@ -1,18 +1,13 @@
-"""Creates and compares the Kubernetes objects of the undo drills."""
+"""Creates and compares Kubernetes objects."""
 
-import base64
 import json
-import os
 import secrets
-import subprocess
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from lib.cluster import Cluster
+from lib.client import encode
 from lib.control_plane import ControlPlane
-from lib.member import ALMADIA
-from lib.outcome import fail
 
 DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 PATHS = {
@@ -97,23 +92,14 @@ def objects(kubernetes: ControlPlane, namespace: str) -> dict[str, Any]:
     }
 
 
-def check_objects(kubernetes: ControlPlane, namespace: str, expected: dict[str, Any], when: str) -> None:
-    found = objects(kubernetes, namespace)
-    if wrong := sorted(name for name in expected | found if expected.get(name) != found.get(name)):
-        example = f"{wrong[0]} was {expected.get(wrong[0])} and is {found.get(wrong[0])}"
-        fail(f"{len(wrong)} objects in {namespace} differ {when}: {wrong[:20]}; {example}")
+def canonical(item: Any) -> str:
+    """Unlike Python's values, their JSON distinguishes 1, 1.0 and true."""
+    return json.dumps(item, indent=1, sort_keys=True)
 
 
-def almadia(cluster: Cluster, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
-    command = [ALMADIA, *words, "--endpoints", cluster.endpoints, "--timeout", "60s"]
-    environment = {**os.environ, "XDG_STATE_HOME": str(cluster.root)}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=900, check=False)
-    return fail(f"almadia {' '.join(words)}: {done.stdout}{done.stderr}") if check and done.returncode else done
-
-
-def encryption_flags(directory: Path, key_name: str, *encrypted: str) -> list[str]:
-    keys = [{"name": key_name, "secret": base64.b64encode(secrets.token_bytes(32)).decode()}]
+def encryption_flag(directory: Path, key_name: str, *encrypted: str) -> str:
+    keys = [{"name": key_name, "secret": encode(secrets.token_bytes(32))}]
     resources = [{"resources": encrypted, "providers": [{"aesgcm": {"keys": keys}}, {"identity": {}}]}]
     kind = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration"}
     (directory / "encryption.json").write_text(json.dumps({**kind, "resources": resources}))
-    return [f"--encryption-provider-config={directory}/encryption.json"]
+    return f"--encryption-provider-config={directory}/encryption.json"

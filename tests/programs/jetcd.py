@@ -2,12 +2,13 @@
 
 import shutil
 import subprocess
-
-from program import SCRIPTS, Program
+from pathlib import Path
 
 from lib.outcome import fail, skip
 
-SOURCES = SCRIPTS / "programs/java"
+from .program import Program
+
+SOURCES = Path(__file__).with_name("java")
 
 
 class Jetcd(Program):
@@ -21,7 +22,8 @@ class Jetcd(Program):
         if maven.returncode:
             skip(f"Maven cannot resolve io.etcd:jetcd-core: {maven.stdout[-1000:]}")
         command = ["java", "-XX:TieredStopAtLevel=1", "-cp", classpath.read_text(), SOURCES / "Client.java"]
-        self.client = self.spawn("jetcd", [*command, self.cluster.endpoints], piped=True)
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        self.client = self.spawn("jetcd", [*command, self.cluster.endpoints], **pipes).process
         self.wait_for("jetcd to acquire a lock", lambda: self._call("lock"))
 
     def _call(self, *words: str) -> str | None:
@@ -43,9 +45,5 @@ class Jetcd(Program):
         return self._call("watched", key)
 
     def after_failover(self) -> None:
-        def renew() -> bool:
-            if not self._call("renew"):
-                fail("the lock and its lease did not survive the failover")
-            return True
-
-        self.wait_for("a lease renewal", renew)
+        lost = "the lock and its lease did not survive the failover"
+        self.wait_for("a lease renewal", lambda: self._call("renew") or fail(lost))

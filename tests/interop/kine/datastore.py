@@ -16,7 +16,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from lib.member import ALMADIA, LOOPBACK, free_port
-from lib.outcome import fail, retryable, skip, wait_for
+from lib.outcome import retryable, skip, wait_for
+from lib.process import Process, run
+from lib.tools import SCRIPTS, go_program, install
+from tests.fixtures.commands import UNAVAILABLE
 
 COLUMNS = "id, name, created, deleted, create_revision, prev_revision, lease"
 
@@ -32,18 +35,14 @@ class Row(NamedTuple):
     value_md5: str
 
 
-def almadia(*words: str, stdin: str = "") -> str:
-    """Returns the output of a client command, which must succeed."""
-    command = [ALMADIA, *words, "--timeout=1m"]
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=180, check=False)
-    if done.returncode:
-        (retryable if done.returncode in (3, 5) else fail)(f"almadia {' '.join(words)}: {done.stderr}")
-    return done.stdout
+def temporary_directory(stack: contextlib.ExitStack) -> Path:
+    """Unlike pytest's, it is short enough for a Unix socket, and other users can reach it."""
+    return Path(stack.enter_context(tempfile.TemporaryDirectory()))
 
 
 class Sqlite:
     def __init__(self, stack: contextlib.ExitStack) -> None:
-        self._file = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "state.db"
+        self._file = temporary_directory(stack) / "state.db"
         self.endpoint = f"sqlite://{self._file}?_journal=WAL&_busy_timeout=30000&_txlock=immediate"
 
     def rows(self) -> list[Row]:
@@ -60,68 +59,63 @@ class Sqlite:
 
 class Postgres:
     def __init__(self, stack: contextlib.ExitStack) -> None:
+        install("need_packages /usr/lib/postgresql=postgresql")
         versions = sorted(Path("/usr/lib/postgresql").glob("*/bin/postgres"))
         self._bin = versions[-1].parent if versions else skip("PostgreSQL is not installed")
-        directory, port = stack.enter_context(tempfile.TemporaryDirectory()), free_port()
+        directory, port = temporary_directory(stack), free_port()
         # PostgreSQL refuses to run as root.
         user = "postgres" if os.getuid() == 0 else None
         if user:
             shutil.chown(directory, user)
-        settings: dict[str, Any] = {"user": user, "cwd": directory, "env": {}, "stdout": subprocess.DEVNULL}
         initdb = ["--pgdata=data", "--username=postgres", "--auth=trust", "--encoding=UTF8", "--no-sync"]
-        subprocess.run([self._bin / "initdb", *initdb], check=True, **settings)
+        run(self._bin / "initdb", *initdb, user=user, cwd=directory)
         flags = ["-D", "data", "-F", "-h", LOOPBACK, "-p", str(port), "-k", directory]
-        server = subprocess.Popen([self._bin / "postgres", *flags], stderr=subprocess.DEVNULL, **settings)
-        stack.callback(server.wait)
-        stack.callback(server.send_signal, signal.SIGQUIT)
+        server = stack.enter_context(Process([self._bin / "postgres", *flags], directory, user=user))
+        # SIGKILL would leave its shared memory behind.
+        stack.callback(server.process.wait)
+        stack.callback(server.process.send_signal, signal.SIGQUIT)
         self.endpoint = f"postgres://postgres@{LOOPBACK}:{port}/postgres?sslmode=disable"
-        wait_for("PostgreSQL", lambda: self._query("SELECT 1").returncode == 0)
+        wait_for("PostgreSQL", lambda: self._query("SELECT 1", None).returncode == 0)
 
-    def _query(self, sql: str) -> subprocess.CompletedProcess[str]:
-        command = [str(self._bin / "psql"), "-XAtc", sql, self.endpoint]
-        return subprocess.run(command, env={}, capture_output=True, text=True, check=False)
+    def _query(self, sql: str, code: int | None = 0) -> subprocess.CompletedProcess[str]:
+        return run(self._bin / "psql", "-XAtc", sql, self.endpoint, code=code)
 
     def rows(self) -> list[Row]:
         done = self._query(f"SELECT json_build_array({COLUMNS}, md5(coalesce(value, ''))) FROM kine ORDER BY id")
-        done.check_returncode()
         return [Row(*json.loads(line)) for line in done.stdout.splitlines()]
 
     def create_keys(self, keys: Iterable[tuple[str, bytes, int]]) -> None:
-        self._query(insert_statement(keys)).check_returncode()
+        self._query(insert_statement(keys))
 
     def use_legacy_collation(self) -> None:
         """Tables of early releases have the collation of the locale, which may ignore punctuation."""
         self._query(
             "CREATE COLLATION legacy (provider = icu, locale = 'en-u-ka-shifted');"
             "ALTER TABLE kine ALTER COLUMN name TYPE text COLLATE legacy"
-        ).check_returncode()
+        )
 
 
 class MariaDb:
     def __init__(self, stack: contextlib.ExitStack) -> None:
-        directory, port = stack.enter_context(tempfile.TemporaryDirectory()), free_port()
+        install("need_packages /usr/sbin/mariadbd=mariadb-server-core mariadb=mariadb-client-core")
+        directory, port = temporary_directory(stack), free_port()
         self._flags = ["--no-defaults", f"--socket={directory}/socket", f"--user={getpass.getuser()}"]
         flags = [f"--datadir={directory}", f"--tmpdir={directory}", f"--bind-address={LOOPBACK}", f"--port={port}"]
         flags += ["--skip-grant-tables", "--innodb-log-file-size=8M", f"--secure-file-priv={directory}"]
-        server = subprocess.Popen(["/usr/sbin/mariadbd", *self._flags, *flags], env={}, stderr=subprocess.DEVNULL)
-        stack.callback(server.wait)
-        stack.callback(server.kill)
+        stack.enter_context(Process(["/usr/sbin/mariadbd", *self._flags, *flags], directory))
         self.endpoint = f"mysql://root@tcp({LOOPBACK}:{port})/kine"
-        wait_for("MariaDB", lambda: self._query("SELECT 1").returncode == 0)
+        wait_for("MariaDB", lambda: self._query("SELECT 1", None).returncode == 0)
 
-    def _query(self, sql: str) -> subprocess.CompletedProcess[str]:
-        command = ["mariadb", *self._flags, "--skip-column-names", "--raw"]
-        return subprocess.run(command, input=sql, env={}, capture_output=True, text=True, check=False)
+    def _query(self, sql: str, code: int | None = 0) -> subprocess.CompletedProcess[str]:
+        return run("mariadb", *self._flags, "--skip-column-names", "--raw", input=sql, code=code)
 
     def rows(self) -> list[Row]:
         done = self._query(f"SELECT {COLUMNS}, md5(coalesce(value, '')) FROM kine.kine ORDER BY id")
-        if done.returncode:
-            fail(f"cannot read kine's table: {done.stderr}")
         rows = (line.replace("\tNULL", "\t0").split("\t") for line in done.stdout.splitlines())
         return [Row._make([int(number), name, *map(int, numbers), md5]) for number, name, *numbers, md5 in rows]
 
     def create_keys(self, keys: Iterable[tuple[str, bytes, int]]) -> None:
-        self._query(f"USE kine; {insert_statement(keys)}").check_returncode()
+        self._query(f"USE kine; {insert_statement(keys)}")
 
 
 Database = Sqlite | Postgres | MariaDb
@@ -136,27 +130,26 @@ def insert_statement(keys: Iterable[tuple[str, bytes, int]]) -> str:
 class Kine:
     """`start` runs kine on the database, and closing the stack kills it."""
 
-    def __init__(self, stack: contextlib.ExitStack, database: Database, program: str = "kine") -> None:
-        self.database, self._program = database, Path(os.environ["KINE_PROGRAMS"]) / program
-        self._directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self._process: subprocess.Popen[bytes] | None = None
-        self.url = ""
-        stack.callback(self.stop)
+    def __init__(self, stack: contextlib.ExitStack, database: Database, is_old: bool = False) -> None:
+        name, flags = ("kine/kine-old", ["-modfile=old.mod", "-tags=old"]) if is_old else ("kine/kine", [])
+        # Optimizing SQLite would take minutes.
+        self._program = go_program(name, SCRIPTS / "interop/kine", *flags, CGO_ENABLED="1", CGO_CFLAGS="-O0")
+        self.database, self._directory = database, temporary_directory(stack)
+        self._running = stack.enter_context(contextlib.ExitStack())
 
     def start(self, scheme: str, flags: Sequence[str] = ()) -> None:
         """Starts or restarts kine at a new address. `scheme` is http, unix or unixs."""
         self.stop()
-        port, log = free_port(), self._directory / "log"
+        port = free_port()
         path = self._directory / f"kine-{port}.sock"
         address = f"{LOOPBACK}:{port}" if scheme == "http" else f"unix://{path}"
         self.url = f"{scheme}://{address.removeprefix('unix://')}"
         command = [str(self._program), f"--endpoint={self.database.endpoint}", f"--listen-address={address}", *flags]
-        with log.open("w") as output:
-            process = self._process = subprocess.Popen(command, env={}, stdout=output, stderr=output)
+        kine = self._running.enter_context(Process(command, self._directory))
 
         def listens() -> bool:
-            if process.poll() is not None:
-                retryable(f"kine exited: {log.read_text()[-2000:]}")
+            if kine.process.poll() is not None:
+                retryable("kine exited during its start")
             with socket.socket(socket.AF_INET if scheme == "http" else socket.AF_UNIX) as probe:
                 probe.connect((LOOPBACK, port) if scheme == "http" else str(path))
             return True
@@ -164,9 +157,10 @@ class Kine:
         wait_for("kine", listens)
 
     def stop(self) -> None:
-        if self._process:
-            self._process.kill()
-            self._process.wait()
+        self._running.close()
+
+    def cli(self, *words: object, **options: Any) -> None:
+        run(ALMADIA, *words, f"--endpoints={self.url}", "--timeout=1m", retryable_codes=UNAVAILABLE, **options)
 
     def live_rows(self) -> dict[str, Row]:
         """The newest row of each key that exists, without kine's records of compactions."""
@@ -177,8 +171,7 @@ class Kine:
         """Runs a put or del of the key in a transaction as the API server does, which every release accepts."""
         row = self.live_rows().get(key)
         script = f'mod("{key}") = "{row.id if row else 0}"\n\n{operation}\n\nget {key}\n\n'
-        if not almadia("txn", f"--endpoints={self.url}", stdin=script).startswith("SUCCESS"):
-            fail(f"kine did not apply: {operation}")
+        self.cli("txn", input=script, says="SUCCESS")
 
     def put(self, key: str, value: str) -> None:
         self.write(key, f"put {key} {value}")
