@@ -8,6 +8,7 @@ mod direct;
 mod directories;
 mod memory;
 mod open_files;
+mod plan;
 mod real;
 mod released;
 mod split;
@@ -23,6 +24,12 @@ pub use split::SplitDisk;
 
 #[doc(hidden)]
 pub use released::Loss;
+
+/// Items for Almadia's own crates, without a compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::plan::{VolumePlan, or_unlimited};
+}
 
 /// A disk error, with the failed action, the file and the cause.
 #[derive(Debug, thiserror::Error)]

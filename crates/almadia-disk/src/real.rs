@@ -28,7 +28,7 @@ const FILE_MODE: u32 = 0o600;
 
 /// Reported for a volume of unknown size: 1 EiB, all free. No threshold is ever reached, so only a failed write shows
 /// that the volume is full.
-const UNSIZED: Space = Space {
+pub(crate) const UNSIZED: Space = Space {
     free_bytes: 1 << 60,
     total_bytes: 1 << 60,
 };

@@ -59,3 +59,10 @@ pub use metrics::{RequestMetrics, Stages};
 pub use released::*;
 pub use start::MemberOptions;
 pub use stats::{Files, MemberStats};
+
+/// Items for Almadia's own crates, without a compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use almadia_disk::Space;
+    pub use almadia_disk::internal::VolumePlan;
+}

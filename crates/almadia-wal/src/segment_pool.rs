@@ -5,24 +5,13 @@
 use std::io::ErrorKind;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
-use almadia_disk::{DiskError, Space};
+use almadia_disk::DiskError;
+use almadia_disk::internal::VolumePlan;
 
 use crate::WalError;
 use crate::log::SharedLog;
 use crate::segment::{self, DIRECTORY, PreallocatedSegment, UnfinishedSpare};
 use crate::wal::Wal;
-
-const MIB: u64 = 1024 * 1024;
-
-/// Limits the size of a spare segment to `1 / VOLUME_SHARE` of the volume.
-const VOLUME_SHARE: u64 = 64;
-
-/// Spare segments up to this size are allowed regardless of the volume size.
-const SMALL_SPARE_BYTES: u64 = 4 * MIB;
-
-/// Extra spare segments are kept only while at least `1 / FREE_SPACE_SHARE` of the volume, or `AMPLE_FREE_BYTES`, is free.
-const FREE_SPACE_SHARE: u64 = 4;
-const AMPLE_FREE_BYTES: u64 = 4096 * MIB;
 
 /// The zeros that one call of [`Wal::fill_spare`] writes. The next sync of the log may have to wait for them.
 const FILL_SLICE_BYTES: u64 = 128 * 1024;
@@ -92,21 +81,24 @@ impl Wal {
         Ok(result)
     }
 
+    fn volume_plan(&self) -> Option<VolumePlan> {
+        let space = self.shared.disk.wal_space().ok()?;
+        Some(VolumePlan::new(space, self.shared.lock().reserved_bytes))
+    }
+
     /// Limits the spare size, so that two spares and the used segments fit on a small volume.
     fn fit_spares_to_volume(&self) {
-        if let Ok(space) = self.shared.disk.wal_space() {
-            let share = space.total_bytes / VOLUME_SHARE / MIB * MIB;
+        if let Some(plan) = self.volume_plan() {
             let mut state = self.shared.lock();
-            state.spare_bytes = state.spare_bytes.min(share.max(SMALL_SPARE_BYTES));
+            state.spare_bytes = state.spare_bytes.min(plan.wal_segment_bytes_max);
         }
     }
 
     /// Returns the maximum number of spare segments to keep, given the free disk space.
     fn spares_kept_max(&self) -> usize {
         let few = self.shared.spares_min + 1;
-        let reserved_bytes = self.shared.lock().reserved_bytes;
-        match self.shared.disk.wal_space() {
-            Ok(space) if is_ample(space, reserved_bytes) => self.shared.spares_kept_max.max(few),
+        match self.volume_plan() {
+            Some(plan) if plan.keeps_extra_spares => self.shared.spares_kept_max.max(few),
             _ => few,
         }
     }
@@ -147,11 +139,7 @@ impl Wal {
     /// Removes the oldest segment if it is obsolete. Each removal is synced before the next, so that a crash cannot
     /// leave a gap in the sequence numbers.
     fn retire_oldest(&self, kept_max: usize, result: &mut SegmentPool) -> Result<bool, WalError> {
-        let free_bytes = self
-            .shared
-            .disk
-            .wal_space()
-            .map_or(u64::MAX, |space| space.free_bytes);
+        let writable_bytes = self.volume_plan().map_or(u64::MAX, |plan| plan.writable_bytes);
         let (oldest, spare_name) = {
             let mut state = self.shared.lock();
             state.check()?;
@@ -162,8 +150,7 @@ impl Wal {
                 return Ok(false);
             }
             // On a full volume, a spare of another size is better than one that cannot be created.
-            let is_needed = state.spares.len() < self.shared.spares_min
-                && free_bytes < state.spare_bytes + state.reserved_bytes;
+            let is_needed = state.spares.len() < self.shared.spares_min && writable_bytes < state.spare_bytes;
             let is_wanted = is_needed || state.spares.len() < kept_max && oldest.bytes == state.spare_bytes;
             let spare_name = is_wanted.then(|| segment::spare_name(state.next_spare));
             state.next_spare += u64::from(is_wanted);
@@ -241,24 +228,5 @@ pub(crate) fn check_space(shared: &SharedLog, name: &str, bytes: u64) -> Result<
             cause: ErrorKind::StorageFull.into(),
         }),
         _ => Ok(()),
-    }
-}
-
-fn is_ample(space: Space, reserved_bytes: u64) -> bool {
-    space.free_bytes >= (space.total_bytes / FREE_SPACE_SHARE).min(reserved_bytes + AMPLE_FREE_BYTES)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn large_volume_recycles_segments_until_few_gib_are_free() {
-        let space = |free_gib: u64, total_gib: u64| Space {
-            free_bytes: free_gib << 30,
-            total_bytes: total_gib << 30,
-        };
-        assert!(is_ample(space(50, 1000), 0) && is_ample(space(1, 4), 0));
-        assert!(!is_ample(space(3, 1000), 0) && !is_ample(space(50, 1000), 48 << 30));
     }
 }

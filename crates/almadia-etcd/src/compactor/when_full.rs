@@ -2,6 +2,7 @@
 
 use crate::backend::Backend;
 use almadia_command::Revision;
+use almadia_member::internal::{Space, VolumePlan};
 
 /// The space that the store and its history take on this member.
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,8 +16,7 @@ pub(super) struct StorageUsage {
     /// Size of the history on disk.
     history_bytes: u64,
     live_bytes: u64,
-    free_bytes: u64,
-    volume_bytes: u64,
+    volume: VolumePlan,
     /// Space available for a snapshot on a follower that recently rejected one.
     snapshot_bytes_max: Option<u64>,
     keys: u64,
@@ -30,7 +30,11 @@ impl StorageUsage {
     pub(super) fn of(backend: &impl Backend) -> Self {
         let (view, status) = (backend.view(), backend.status());
         let disk_bytes = status.disk_bytes;
-        let (sizes, (free_bytes, volume_bytes)) = (view.sizes(), backend.disk_space());
+        let (sizes, (free_bytes, total_bytes)) = (view.sizes(), backend.disk_space());
+        let space = Space {
+            free_bytes,
+            total_bytes,
+        };
         // Segments are compressed.
         let live_share =
             u128::from(disk_bytes) * u128::from(sizes.live_bytes) / u128::from(sizes.bytes.max(1));
@@ -41,8 +45,7 @@ impl StorageUsage {
             is_reclaiming: view.reclaim_pending(),
             history_bytes: (sizes.bytes - sizes.live_bytes).min(disk_bytes),
             live_bytes: sizes.live_bytes.min(live_share as u64),
-            free_bytes,
-            volume_bytes,
+            volume: VolumePlan::new(space, 0),
             snapshot_bytes_max: backend.snapshot_bytes_max(),
             rejects_puts: status.no_space,
             keys: sizes.keys,
@@ -59,13 +62,14 @@ impl StorageUsage {
     /// Returns the reason to compact for disk space, if compaction would help. It does not if other data fills the
     /// volume.
     fn disk_cause(&self) -> Option<&'static str> {
-        let is_much = self.history_bytes > self.volume_bytes / 20;
-        if is_much && self.free_bytes < self.volume_bytes / 4 && self.history_bytes > self.free_bytes {
+        let is_much = self.history_bytes > self.volume.tolerated_history_bytes;
+        let free_bytes = self.volume.free_bytes;
+        if is_much && self.volume.is_mostly_full && self.history_bytes > free_bytes {
             return Some("key history is about to fill the volume");
         }
         // A follower that stops now must later hold a snapshot of at least the live data beside what it has.
-        let kept_free = self.live_bytes + self.volume_bytes / 10;
-        if is_much && self.free_bytes < kept_free && self.free_bytes + self.history_bytes / 2 >= kept_free {
+        let kept_free = self.live_bytes + self.volume.history_margin_bytes;
+        if is_much && free_bytes < kept_free && free_bytes + self.history_bytes / 2 >= kept_free {
             return Some("key history leaves too little disk space to receive a snapshot");
         }
         let would_fit = |max| self.live_bytes < max && self.live_bytes + self.history_bytes > max;
@@ -112,7 +116,7 @@ impl LowSpaceSchedule {
         };
         tracing::warn!(
             history_bytes = usage.history_bytes,
-            free_bytes = usage.free_bytes,
+            free_bytes = usage.volume.free_bytes,
             index_bytes = usage.index_bytes,
             "{cause}; compacting the older half of the history. {advice}"
         );
@@ -129,8 +133,13 @@ mod tests {
             revision: Revision(100),
             live_bytes,
             history_bytes,
-            free_bytes,
-            volume_bytes: 100,
+            volume: VolumePlan::new(
+                Space {
+                    free_bytes,
+                    total_bytes: 100,
+                },
+                0,
+            ),
             ..StorageUsage::default()
         }
     }

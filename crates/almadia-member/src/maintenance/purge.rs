@@ -4,6 +4,7 @@ use super::Maintenance;
 use super::retention::{LogRetention, LogUsage};
 use almadia_command::LogIndex;
 use almadia_consensus::ConsensusStopped;
+use almadia_disk::internal::{VolumePlan, or_unlimited};
 use almadia_store::disk::DiskStore;
 
 impl Maintenance {
@@ -71,12 +72,8 @@ impl Maintenance {
         LogUsage {
             applied,
             snapshot_bytes: self.sizes.disk_bytes.get(),
-            free_bytes: self.disk.wal_space().map_or(u64::MAX, |space| space.free_bytes),
-            own_volume_bytes: self
-                .disk
-                .separate_wal_space()
-                .and_then(Result::ok)
-                .map(|space| space.free_bytes.saturating_add(self.wal.disk_bytes())),
+            volume: VolumePlan::new(or_unlimited(self.disk.wal_space()), 0),
+            own_log_bytes: self.disk.separate_wal_space().map(|_| self.wal.disk_bytes()),
             transferred: self.consensus.purgeable(),
         }
     }

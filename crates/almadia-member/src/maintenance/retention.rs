@@ -3,23 +3,16 @@
 //! Retention is bounded regardless of how slow a follower is.
 
 use almadia_command::{LogIndex, MemberId};
+use almadia_disk::internal::VolumePlan;
 use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Number of applied entries that every member retains, capped in bytes at half a checkpoint interval.
 const KEPT_ENTRIES: u64 = 10_000;
 
-/// Divisors of the snapshot size and of the free space that cap the log retained for a lagging member. A large store's
-/// restart outlasts the default retention, so without this every restart would require a snapshot.
+/// The log retained for a lagging member may reach 1/N of the snapshot size. A large store's restart outlasts the
+/// default retention, so without this every restart would require a snapshot.
 const SNAPSHOT_SHARE: u64 = 2;
-const FREE_SPACE_SHARE: u64 = 8;
-
-/// Divisor of the free space that caps the log retained for a snapshot transfer, normally the snapshot size plus two
-/// checkpoint intervals. A follower that needs more is receiving data more slowly than clients write it.
-const TRANSFER_FREE_SPACE_SHARE: u64 = 2;
-
-/// On a volume of its own, the log for a transfer may instead reach this multiple of the free space.
-const OWN_VOLUME_FACTOR: u64 = 2;
 
 /// Writes are not slowed down further for a transfer that takes longer than this.
 const PACED_TRANSFER_MAX: Duration = Duration::from_secs(300);
@@ -32,9 +25,9 @@ const SAMPLES_PER_CHECKPOINT: u64 = 256;
 pub(super) struct LogUsage {
     pub(super) applied: LogIndex,
     pub(super) snapshot_bytes: u64,
-    pub(super) free_bytes: u64,
-    /// With `--wal-dir`, the size of the log's files plus the free space.
-    pub(super) own_volume_bytes: Option<u64>,
+    pub(super) volume: VolumePlan,
+    /// The size of the log's files, if they have a volume of their own.
+    pub(super) own_log_bytes: Option<u64>,
     /// The highest index that active snapshot transfers allow to be purged, or `None` if there are none.
     pub(super) transferred: Option<LogIndex>,
 }
@@ -76,7 +69,7 @@ impl LogRetention {
     /// Returns the highest index that may be purged. `replicated` yields each member's match index, and is empty on
     /// followers. The index is 0 for a member that has not responded yet, such as a restarting former leader.
     pub(super) fn purgeable(&self, usage: LogUsage, replicated: impl Iterator<Item = LogIndex>) -> LogIndex {
-        let share_bytes = usage.free_bytes / FREE_SPACE_SHARE;
+        let share_bytes = usage.volume.lagging_log_bytes_max;
         let usual_bytes = (self.checkpoint_bytes / 2).min(share_bytes);
         let usual = LogIndex(usage.applied.0.saturating_sub(KEPT_ENTRIES)).max(self.keeping(usual_bytes));
 
@@ -90,10 +83,8 @@ impl LogRetention {
             .map(|last| if last.0 == 0 { earliest } else { last })
             .filter(|last| *last >= earliest);
 
-        let transfer_bytes = self.transfer_bytes_max(usage).min(match usage.own_volume_bytes {
-            Some(_) => usage.free_bytes.saturating_mul(OWN_VOLUME_FACTOR),
-            None => usage.free_bytes / TRANSFER_FREE_SPACE_SHARE,
-        });
+        let (available_bytes, _) = usage.volume.transfer_log_bytes(usage.own_log_bytes);
+        let transfer_bytes = self.transfer_bytes_max(usage).min(available_bytes);
         let transfer = usage
             .transferred
             .map(|last| last.max(self.keeping(transfer_bytes)));
@@ -105,14 +96,12 @@ impl LogRetention {
     /// Returns the bytes per second at which the log outlasts a transfer of twice `duration`. Returns `None` if the volume
     /// is not what limits the log, because the receiver is then slower than the clients and must not delay them.
     pub(super) fn transfer_rate(&self, usage: LogUsage, duration: Duration) -> Option<u64> {
-        let capacity_bytes = match usage.own_volume_bytes {
-            Some(bytes) => bytes / (OWN_VOLUME_FACTOR + 1) * OWN_VOLUME_FACTOR,
-            None => usage.free_bytes / (TRANSFER_FREE_SPACE_SHARE + 1),
-        };
+        let (_, capacity_bytes) = usage.volume.transfer_log_bytes(usage.own_log_bytes);
         let seconds = duration.min(PACED_TRANSFER_MAX).as_secs() + 1;
         (capacity_bytes < self.transfer_bytes_max(usage)).then_some(capacity_bytes / (2 * seconds))
     }
 
+    /// A follower that needs more log than this is receiving data more slowly than clients write it.
     fn transfer_bytes_max(&self, usage: LogUsage) -> u64 {
         usage.snapshot_bytes + 2 * self.checkpoint_bytes
     }
@@ -159,13 +148,27 @@ mod tests {
 
     const APPLIED: u64 = 10_000_000;
     const MB: u64 = 1_000_000;
-    const LARGE: LogUsage = LogUsage {
-        applied: LogIndex(APPLIED),
-        snapshot_bytes: 4_000 * MB,
-        free_bytes: 100_000 * MB,
-        own_volume_bytes: None,
-        transferred: None,
-    };
+
+    fn with_free(free_bytes: u64) -> LogUsage {
+        let total_bytes = u64::MAX;
+        LogUsage {
+            applied: LogIndex(APPLIED),
+            snapshot_bytes: 4_000 * MB,
+            volume: VolumePlan::new(
+                almadia_disk::Space {
+                    free_bytes,
+                    total_bytes,
+                },
+                0,
+            ),
+            own_log_bytes: None,
+            transferred: None,
+        }
+    }
+
+    fn large() -> LogUsage {
+        with_free(100_000 * MB)
+    }
 
     /// Creates the retention state for a log of 1,000-byte entries.
     fn retention() -> LogRetention {
@@ -183,7 +186,7 @@ mod tests {
 
     #[test]
     fn retention_uses_actual_entry_sizes() {
-        assert_eq!(kept(LARGE, &[0]), KEPT_ENTRIES);
+        assert_eq!(kept(large(), &[0]), KEPT_ENTRIES);
         let (mut retention, applied) = (retention(), LogIndex(APPLIED + 100));
         for count in 1..=100 {
             retention.sample(
@@ -195,7 +198,7 @@ mod tests {
         assert_eq!(retention.samples.len(), 101);
         assert_eq!(
             retention
-                .purgeable(LogUsage { applied, ..LARGE }, std::iter::empty())
+                .purgeable(LogUsage { applied, ..large() }, std::iter::empty())
                 .0,
             applied.0 - 32
         );
@@ -203,9 +206,9 @@ mod tests {
 
     #[test]
     fn log_is_retained_for_lagging_member_until_snapshot_is_cheaper() {
-        assert_eq!(kept(LARGE, &[0, 500_000]), 500_000);
-        assert_eq!(kept(LARGE, &[2_000_001, 500_000]), 500_000);
-        assert_eq!(kept(LARGE, &[0, APPLIED]), 2_000_000, "its position is unknown");
+        assert_eq!(kept(large(), &[0, 500_000]), 500_000);
+        assert_eq!(kept(large(), &[2_000_001, 500_000]), 500_000);
+        assert_eq!(kept(large(), &[0, APPLIED]), 2_000_000, "its position is unknown");
     }
 
     #[test]
@@ -214,9 +217,9 @@ mod tests {
         for small in [
             LogUsage {
                 snapshot_bytes,
-                ..LARGE
+                ..large()
             },
-            LogUsage { free_bytes, ..LARGE },
+            with_free(free_bytes),
         ] {
             assert_eq!(kept(small, &[20_000, APPLIED]), KEPT_ENTRIES);
         }
@@ -226,14 +229,14 @@ mod tests {
     fn log_retention_is_bounded_during_snapshot_transfer() {
         let since = |lag| LogUsage {
             transferred: Some(LogIndex(APPLIED - lag)),
-            ..LARGE
+            ..large()
         };
         assert_eq!(kept(since(3_000_000), &[]), 3_000_000);
         assert_eq!(kept(since(9_000_000), &[]), 4_128_000);
         assert_eq!(
             kept(
                 LogUsage {
-                    free_bytes: 200 * MB,
+                    volume: with_free(200 * MB).volume,
                     ..since(9_000_000)
                 },
                 &[]

@@ -63,7 +63,7 @@ impl DiskStore {
         &mut self,
         compacted: i64,
     ) -> Result<Option<std::ops::Range<usize>>, StorageError> {
-        let free_bytes = self.make_room()?;
+        let plan = self.make_room()?;
         let segments = &self.current.segments;
         let is_dirty = |at: usize| segments[at].clean_at() < compacted;
         let Some(oldest) = (0..segments.len()).find(|at| is_dirty(*at)) else {
@@ -72,11 +72,9 @@ impl DiskStore {
         Ok(
             match self
                 .garbage
-                .next_run(segments, &self.sized_options(), free_bytes, is_dirty)
+                .next_run(segments, &self.sized_options(), &plan, is_dirty)
             {
-                Some(run)
-                    if run.start == oldest || !self.garbage.fits_alone(segments, oldest, free_bytes) =>
-                {
+                Some(run) if run.start == oldest || !self.garbage.fits_alone(segments, oldest, &plan) => {
                     Some(run)
                 }
                 _ => Some(oldest..oldest + 1),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use almadia_command::{LogIndex, Term};
 use almadia_disk::Disk;
+use almadia_disk::internal::{VolumePlan, or_unlimited};
 
 use super::error::{Damage, StorageError};
 use super::footprint::TombstoneScan;
@@ -15,12 +16,6 @@ use super::reserve;
 use super::retained::HistoryDirectory;
 use super::rewrite::SegmentRewrite;
 use crate::paging::Pager;
-
-/// Limits a segment to 1/N of the volume, so that its rewrite needs little free space.
-const SEGMENT_VOLUME_SHARE: u64 = 64;
-
-/// Segments up to this size are allowed regardless of the volume size.
-const SMALL_SEGMENT_BYTES: u64 = 256 << 10;
 
 /// Disk store options. The defaults are suitable for production.
 #[derive(Clone, Copy, Debug)]
@@ -179,12 +174,25 @@ impl DiskStore {
         Ok(())
     }
 
+    /// Returns the plan for the present free space.
+    pub(super) fn volume_plan(&self) -> VolumePlan {
+        self.volume_plan_with(0)
+    }
+
+    /// Returns the plan if a reserve of this size is released. That space is for rewrites, not for puts.
+    pub(super) fn volume_plan_with(&self, reserve_bytes: u64) -> VolumePlan {
+        let mut space = or_unlimited(self.disk.space());
+        space.free_bytes += reserve_bytes;
+        VolumePlan::new(space, self.headroom_bytes.saturating_add(reserve_bytes))
+    }
+
     /// Returns the options with the segment size that suits the volume.
     pub(super) fn sized_options(&self) -> Options {
-        let space = self.disk.space().ok().filter(|space| space.total_bytes > 0);
-        let share = space.map_or(u64::MAX, |space| space.total_bytes / SEGMENT_VOLUME_SHARE);
         Options {
-            segment_bytes: self.options.segment_bytes.min(share.max(SMALL_SEGMENT_BYTES)),
+            segment_bytes: self
+                .options
+                .segment_bytes
+                .min(self.volume_plan().segment_bytes_max),
             ..self.options
         }
     }

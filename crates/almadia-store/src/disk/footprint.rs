@@ -17,9 +17,8 @@ use crate::record::Record;
 /// Approximate size of a tombstone in a segment, without its key.
 const TOMBSTONE_OVERHEAD_BYTES: u64 = RECORD_OVERHEAD_BYTES + 8;
 
-/// A scan is due when the keys created and deleted since the last one exceed 1/N of the writable space, and 1/N of all
+/// A scan is due when the keys created and deleted since the last one exceed the volume plan's limit, and 1/N of all
 /// keys. The second condition keeps the cost of the scans proportional to the changes.
-const WRITABLE_SHARE: u64 = 8;
 const KEYS_SHARE: u64 = 64;
 
 /// The disk space that a store will need in addition to its files.
@@ -196,8 +195,9 @@ impl DiskStore {
         let (totals, scanned) = (view.footprint.totals, view.footprint.baseline().scanned);
         let changed_bytes = (totals.created_bytes + totals.deleted_bytes)
             .saturating_sub(scanned.created_bytes + scanned.deleted_bytes);
-        let writable_bytes = self.free_bytes().saturating_sub(self.headroom_bytes);
-        let tolerated_bytes = (writable_bytes / WRITABLE_SHARE)
+        let tolerated_bytes = self
+            .free_and_plan()
+            .unmeasured_key_bytes_max
             .max(totals.created_bytes.saturating_sub(totals.deleted_bytes) / KEYS_SHARE);
         // The scan misses deleted keys, so it waits until most of their tombstones are on disk.
         let is_due = changed_bytes > tolerated_bytes

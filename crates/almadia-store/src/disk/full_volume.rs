@@ -32,8 +32,8 @@ impl DiskStore {
         view: &View,
         error: StorageError,
     ) -> Result<u64, StorageError> {
-        let (compacted, free_bytes, failed) = (view.compacted(), self.free_bytes(), self.failed_attempt);
-        let has_improved = compacted > failed.compacted || free_bytes - free_bytes / 8 > failed.free_bytes;
+        let (compacted, plan, failed) = (view.compacted(), self.free_and_plan(), self.failed_attempt);
+        let has_improved = compacted > failed.compacted || plan.retry_below_bytes > failed.free_bytes;
         if compacted.0 <= self.current.revision || !has_improved || Mutant::TombstonesDoNotFit.is_planted() {
             return Err(error);
         }
@@ -48,7 +48,7 @@ impl DiskStore {
         if written.as_ref().is_err_and(StorageError::is_no_space) {
             self.failed_attempt = FailedAttempt {
                 compacted,
-                free_bytes,
+                free_bytes: plan.free_bytes,
             };
         }
         written

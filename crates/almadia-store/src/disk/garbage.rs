@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use almadia_command::Revision;
-use almadia_disk::Space;
+use almadia_disk::internal::VolumePlan;
 
 use super::disk_store::{DiskStore, Options};
 use super::error::StorageError;
@@ -46,9 +46,6 @@ const SEGMENTS_MANY: usize = 256;
 
 /// Maximum number of segments per rewrite, because their space is freed only when it completes.
 const REWRITTEN_MAX: usize = 16;
-
-/// Limits a rewrite to 1/N of the free space, unless one segment needs more, to leave room for the WAL and checkpoints.
-const FREE_SPACE_SHARE: u64 = 4;
 
 /// Per-segment garbage statistics.
 #[derive(Debug, Default)]
@@ -144,38 +141,32 @@ impl GarbageStats {
     }
 
     /// Selects adjacent segments to rewrite because of their dead records.
-    fn worst(
-        &self,
-        segments: &[SegmentInfo],
-        options: &Options,
-        free_bytes: u64,
-        headroom_bytes: u64,
-    ) -> Option<Range<usize>> {
-        let share = tolerated_share(segments, free_bytes.saturating_sub(headroom_bytes));
+    fn worst(&self, segments: &[SegmentInfo], options: &Options, plan: &VolumePlan) -> Option<Range<usize>> {
+        let share = tolerated_share(segments, plan.writable_bytes);
         let is_worth_it = |at: usize| {
             // A rewrite that does not fit fills the volume in vain. It is tried only for a segment that is mostly dead.
-            let fits = self.fits_alone(segments, at, free_bytes);
+            let fits = self.fits_alone(segments, at, plan);
             self.has_more_garbage(segments, at, if fits { share } else { TOLERATED_SHARES.0 })
         };
-        self.next_run(segments, options, free_bytes, is_worth_it)
+        self.next_run(segments, options, plan, is_worth_it)
             .or_else(|| self.in_the_way(segments).map(|at| at..at + 1))
     }
 
     /// Whether a rewrite of this segment alone leaves some space for the WAL and checkpoints.
-    pub(super) fn fits_alone(&self, segments: &[SegmentInfo], at: usize, free_bytes: u64) -> bool {
-        self.rewrite_bytes(segments, at) <= free_bytes - room_bytes(free_bytes)
+    pub(super) fn fits_alone(&self, segments: &[SegmentInfo], at: usize, plan: &VolumePlan) -> bool {
+        self.rewrite_bytes(segments, at) <= plan.rewrite_bytes_max
     }
 
-    /// Returns the oldest adjacent `eligible` segments that fit into [`room_bytes`], up to about one segment of live
+    /// Returns the oldest adjacent `eligible` segments that fit into the plan, up to about one segment of live
     /// bytes. If none fits, returns the closest fit.
     pub(super) fn next_run(
         &self,
         segments: &[SegmentInfo],
         options: &Options,
-        free_bytes: u64,
+        plan: &VolumePlan,
         eligible: impl Fn(usize) -> bool,
     ) -> Option<Range<usize>> {
-        let room_bytes = room_bytes(free_bytes);
+        let room_bytes = plan.background_bytes_max;
         let start = (0..segments.len())
             .filter(|at| eligible(*at))
             .min_by_key(|at| self.rewrite_bytes(segments, *at).saturating_sub(room_bytes))?;
@@ -268,9 +259,8 @@ impl DiskStore {
     /// Records that the space of the last compaction has been reclaimed. If the volume is more than half full, removes
     /// the replaced segments without waiting for the next checkpoint.
     fn end_collection(&mut self, view: &View) -> Result<(), StorageError> {
-        let is_short = |space: Space| space.free_bytes < space.total_bytes / 2;
         let mut removed = Ok(());
-        if self.replaced_bytes() > 0 && self.disk.space().is_ok_and(is_short) {
+        if self.replaced_bytes() > 0 && !self.volume_plan().keeps_replaced_segments {
             removed = self.commit(self.current.clone());
         }
         if let Some(pager) = &self.pager {
@@ -287,11 +277,8 @@ impl DiskStore {
             self.step_walk(view);
             return Ok(true);
         }
-        let free_bytes = self.make_room()?;
-        let (options, writable_bytes) = (
-            self.sized_options(),
-            free_bytes.saturating_sub(self.headroom_bytes),
-        );
+        let plan = self.make_room()?;
+        let (options, writable_bytes) = (self.sized_options(), plan.writable_bytes);
         // A rewrite that frees space may use the reserve.
         let reserve_bytes = if writable_bytes == 0 {
             self.reserve_bytes()
@@ -301,13 +288,8 @@ impl DiskStore {
         let segments = &self.current.segments;
         let run = self
             .garbage
-            .worst(
-                segments,
-                &options,
-                free_bytes + reserve_bytes,
-                self.headroom_bytes + reserve_bytes,
-            )
-            .or_else(|| merge_run(segments, &options, room_bytes(free_bytes)));
+            .worst(segments, &options, &self.volume_plan_with(reserve_bytes))
+            .or_else(|| merge_run(segments, &options, plan.background_bytes_max));
         let is_due = self
             .garbage
             .is_walk_due(segments, view, self.current.revision, writable_bytes);
@@ -317,7 +299,7 @@ impl DiskStore {
                 .clone()
                 .map(|at| self.garbage.rewrite_bytes(segments, at))
                 .sum();
-            if bytes > free_bytes - room_bytes(free_bytes) && bytes < free_bytes + reserve_bytes {
+            if bytes > plan.rewrite_bytes_max && bytes < plan.free_bytes + reserve_bytes {
                 reserve::give_up(self.disk.as_ref());
             }
             self.begin_rewrite(run, view);
@@ -335,14 +317,14 @@ impl DiskStore {
         Ok(is_due || self.keep_key_files(view) || self.measure_tombstones(view))
     }
 
-    /// Removes replaced segments if puts or the next rewrite may need their space. Returns the free space in bytes.
-    pub(super) fn make_room(&mut self) -> Result<u64, StorageError> {
-        let free_bytes = self.free_bytes();
-        if self.replaced_bytes() <= room_bytes(free_bytes.saturating_sub(self.headroom_bytes)) {
-            return Ok(free_bytes);
+    /// Removes replaced segments if puts or the next rewrite may need their space. Returns the plan after that.
+    pub(super) fn make_room(&mut self) -> Result<VolumePlan, StorageError> {
+        let plan = self.free_and_plan();
+        if self.replaced_bytes() <= plan.replaced_bytes_max {
+            return Ok(plan);
         }
         self.commit(self.current.clone())?;
-        Ok(self.free_bytes())
+        Ok(self.free_and_plan())
     }
 
     /// Closes the replaced segments, and frees the range tombstones, that no view has any longer.
@@ -352,11 +334,10 @@ impl DiskStore {
         }
     }
 
-    /// Returns the free space, which is unlimited if the volume does not report its size.
-    pub(super) fn free_bytes(&self) -> u64 {
+    /// Returns the plan after closing the files that only hold space.
+    pub(super) fn free_and_plan(&self) -> VolumePlan {
         self.free_unused();
-        let space = self.disk.space().ok().filter(|space| space.total_bytes > 0);
-        space.map_or(u64::MAX, |space| space.free_bytes)
+        self.volume_plan()
     }
 
     /// Removes the segments that only the previous manifest references, if they exceed one full segment. The next
@@ -438,11 +419,6 @@ impl DiskStore {
         self.garbage.dropped_then = view.dropped_bytes;
         self.garbage.dead_then = dead(segments, view, self.current.revision);
     }
-}
-
-/// Returns the space budget of a rewrite, which only a single segment may exceed.
-fn room_bytes(free_bytes: u64) -> u64 {
-    free_bytes / FREE_SPACE_SHARE
 }
 
 /// Returns N such that 1/N of a segment may be dead. The fraction roughly tracks the free space, so a full volume does
@@ -552,6 +528,17 @@ mod tests {
             .collect()
     }
 
+    fn plan(free_bytes: u64) -> VolumePlan {
+        let total_bytes = u64::MAX;
+        VolumePlan::new(
+            almadia_disk::Space {
+                free_bytes,
+                total_bytes,
+            },
+            0,
+        )
+    }
+
     fn options() -> Options {
         Options {
             segment_bytes: 1000,
@@ -584,7 +571,7 @@ mod tests {
     #[test]
     fn rewrites_fit_into_the_free_space() {
         let small = segments(&[10; 6]);
-        let merged = |room_bytes| merge_run(&small, &options(), room_bytes);
+        let merged = |room_bytes: u64| merge_run(&small, &options(), room_bytes);
         assert_eq!([60, 45, 19].map(merged), [Some(0..6), Some(0..4), None]);
 
         let mut dirty = segments(&[800, 400, 400, 400]);
@@ -595,11 +582,7 @@ mod tests {
             live: BTreeMap::from([(1, 300), (2, 100), (3, 100), (4, 50)]),
             ..GarbageStats::default()
         };
-        let rewritten = |room_bytes| {
-            garbage
-                .worst(&dirty, &options(), room_bytes * FREE_SPACE_SHARE, 0)
-                .unwrap()
-        };
+        let rewritten = |room_bytes: u64| garbage.worst(&dirty, &options(), &plan(room_bytes * 4)).unwrap();
         assert_eq!(
             [550, 549, 299, 199, 0].map(rewritten),
             [0..4, 0..3, 1..4, 1..2, 3..4]
@@ -645,20 +628,20 @@ mod tests {
             ..GarbageStats::default()
         };
         assert_eq!(
-            garbage.worst(&segments, &options(), u64::MAX, 0),
+            garbage.worst(&segments, &options(), &plan(u64::MAX)),
             None,
             "30 live and 25 held of 100"
         );
         segments[0].clean_to = 30;
-        assert_eq!(garbage.worst(&segments, &options(), u64::MAX, 0), Some(1..2));
+        assert_eq!(garbage.worst(&segments, &options(), &plan(u64::MAX)), Some(1..2));
         segments[0].clean_to = 0;
         segments[1].counts.tombstone_bytes = 60;
         assert_eq!(
-            garbage.worst(&segments, &options(), u64::MAX, 0),
+            garbage.worst(&segments, &options(), &plan(u64::MAX)),
             Some(0..1),
             "held tombstones are too many"
         );
         garbage.live.insert(1, 40);
-        assert_eq!(garbage.worst(&segments, &options(), u64::MAX, 0), Some(0..1));
+        assert_eq!(garbage.worst(&segments, &options(), &plan(u64::MAX)), Some(0..1));
     }
 }

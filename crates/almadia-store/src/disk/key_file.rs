@@ -42,9 +42,6 @@ const SMALL_KEY_FILE_BYTES: u64 = 1 << 20;
 const SEGMENT_SHARE: u64 = 4;
 const PAGE_BYTES: u64 = 4096;
 
-/// Key files are written only while at least 1/N of the volume is free.
-const FREE_SHARE_MIN: u64 = 10;
-
 /// Returns the oldest segments, whose values do not fit into memory alongside those of newer segments.
 pub(super) fn cold<'a>(segments: &'a [SegmentInfo], paging: &PagingBudget) -> &'a [SegmentInfo] {
     let mut newer_bytes = 0_u64;
@@ -66,11 +63,8 @@ impl DiskStore {
         if self.key_files.is_empty() && live_bytes <= bytes_max {
             return false;
         }
-        let Ok(space) = self.disk.space() else {
-            return false;
-        };
-        let free_bytes_min = space.total_bytes / FREE_SHARE_MIN;
-        if live_bytes < bytes_max / 2 || space.free_bytes < free_bytes_min / 2 {
+        let plan = self.volume_plan();
+        if live_bytes < bytes_max / 2 || !plan.keeps_key_files {
             if !std::mem::take(&mut self.key_files).is_empty() {
                 remove_all(self.disk.as_ref());
             }
@@ -78,7 +72,7 @@ impl DiskStore {
         }
         let mut cold = cold(&self.current.segments, paging).iter();
         let due = cold.find(|info| !self.key_files.contains(&info.generation));
-        let Some(info) = due.filter(|_| live_bytes > bytes_max && space.free_bytes >= free_bytes_min) else {
+        let Some(info) = due.filter(|_| live_bytes > bytes_max && plan.writes_key_files) else {
             return false;
         };
         // One attempt: without the file a start only takes longer.

@@ -1,25 +1,20 @@
 //! Reserves disk space for the manifests and segments that free a full volume.
 
+use almadia_disk::internal::VolumePlan;
 use almadia_disk::{Disk, DiskError};
 
 use super::names::RESERVE;
-
-/// Limits the reserve to 1/N of the volume (2%).
-const VOLUME_SHARE: u64 = 50;
-
-/// The reserve is created only if this multiple of its size is free, so that it cannot fill the volume itself.
-const FREE_TIMES_MIN: u64 = 4;
 
 const PIECE_BYTES: usize = 1 << 20;
 
 /// Creates the reserve file if it is missing and space allows. Errors are ignored, because the reserve is optional.
 pub(super) fn keep(disk: &dyn Disk, bytes_max: u64) {
-    make_if_free(disk, bytes_max, FREE_TIMES_MIN);
+    make_if_free(disk, bytes_max, |plan| plan.background_bytes_max);
 }
 
 /// Takes back the reserved space after it was released in vain.
 pub(super) fn restore(disk: &dyn Disk, bytes_max: u64) {
-    make_if_free(disk, bytes_max, 1);
+    make_if_free(disk, bytes_max, |plan| plan.free_bytes);
 }
 
 /// Returns the size of the reserve.
@@ -27,20 +22,20 @@ pub(super) fn bytes(disk: &dyn Disk) -> u64 {
     disk.open(RESERVE).and_then(|file| file.len()).unwrap_or(0)
 }
 
-fn make_if_free(disk: &dyn Disk, bytes_max: u64, free_times: u64) {
+fn make_if_free(disk: &dyn Disk, bytes_max: u64, available: fn(&VolumePlan) -> u64) {
     if bytes_max == 0 {
         return;
     }
-    if let Err(error) = make(disk, bytes_max, free_times) {
+    if let Err(error) = make(disk, bytes_max, available) {
         tracing::debug!(%error, "failed to reserve disk space");
         give_up(disk);
     }
 }
 
-fn make(disk: &dyn Disk, bytes_max: u64, free_times: u64) -> Result<(), DiskError> {
-    let space = disk.space()?;
-    let wanted = bytes_max.min(space.total_bytes / VOLUME_SHARE);
-    if bytes(disk) >= wanted || space.free_bytes / free_times < wanted {
+fn make(disk: &dyn Disk, bytes_max: u64, available: fn(&VolumePlan) -> u64) -> Result<(), DiskError> {
+    let plan = VolumePlan::new(disk.space()?, 0);
+    let wanted = bytes_max.min(plan.reserve_bytes_max);
+    if bytes(disk) >= wanted || available(&plan) < wanted {
         return Ok(());
     }
     let _ = disk.remove(RESERVE);

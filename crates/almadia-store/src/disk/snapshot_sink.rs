@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use almadia_command::{LogIndex, Revision, Term};
+use almadia_disk::internal::VolumePlan;
 use almadia_disk::{Disk, DiskFile};
 use bytes::Bytes;
 
@@ -17,9 +18,6 @@ use super::segment::SegmentInfo;
 use super::segment_reader::{differs, file_checksum, verify_file};
 use super::snapshot_source::{SnapshotFile, list_files};
 use crate::Store;
-
-/// A snapshot requires 1/N more space than its files, to allow for file system overhead.
-const SPACE_MARGIN_SHARE: u64 = 64;
 
 /// Receives the files of a snapshot, in any order but each sequentially. Dropping the sink removes the received files,
 /// unless it was created by [`DiskStore::resume`]. Only one sink may exist per data directory.
@@ -111,8 +109,9 @@ impl SnapshotSink {
         let sum = |bytes: &mut dyn Iterator<Item = u64>| bytes.fold(0, u64::saturating_add);
         let snapshot_bytes = sum(&mut self.files.iter().map(|file| file.bytes));
         let received_bytes = sum(&mut self.arriving.iter().map(|arriving| arriving.bytes));
-        let available_bytes =
-            (space.free_bytes - space.free_bytes / SPACE_MARGIN_SHARE).saturating_add(received_bytes);
+        let available_bytes = VolumePlan::new(space, 0)
+            .snapshot_bytes_max
+            .saturating_add(received_bytes);
         (snapshot_bytes > available_bytes).then_some(SpaceShortage {
             snapshot_bytes,
             available_bytes,

@@ -9,6 +9,7 @@ use crate::disk::error::StorageError;
 use crate::disk::names;
 use crate::{Store, View};
 use almadia_command::Revision;
+use almadia_disk::internal::VolumePlan;
 use almadia_disk::{Disk, DiskError};
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
@@ -139,7 +140,7 @@ impl DiskStore {
         had_files
     }
 
-    /// Returns the policy's share of the space that the store can spare: all but twice the headroom for puts, and one
+    /// Returns the policy's share of the space that the store can spare: all but the volume plan's margin, and one
     /// copy of the segments for a snapshot or a rewrite.
     pub(super) fn history_bytes_max(&self, view: &View) -> u64 {
         let policy = view.retention.active().filter(|_| view.retains_history());
@@ -149,9 +150,8 @@ impl DiskStore {
         let Ok(space) = self.disk.space() else {
             return history.bytes().max(view.retained_usage().bytes_max);
         };
-        let needed_bytes = self
-            .headroom_bytes
-            .saturating_mul(2)
+        let needed_bytes = VolumePlan::new(space, self.headroom_bytes)
+            .retained_history_margin_bytes
             .saturating_add(self.disk_bytes());
         let spare_bytes = space
             .free_bytes
