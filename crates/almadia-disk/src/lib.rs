@@ -23,7 +23,7 @@ pub use real::RealDisk;
 pub use split::SplitDisk;
 
 #[doc(hidden)]
-pub use released::Loss;
+pub use released::*;
 
 /// Items for Almadia's own crates, without a compatibility promise.
 #[doc(hidden)]

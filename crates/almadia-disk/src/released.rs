@@ -1,3 +1,3 @@
-//! Re-exports items under their former names for backward compatibility.
+//! Keeps the names from earlier releases.
 
 pub use crate::PowerLossMode as Loss;

@@ -5,8 +5,9 @@
 
 mod when_full;
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use almadia_command::{Actor, Command, Compact, Kind, Revision};
+use almadia_member::ClientId;
 use almadia_store::Refusal;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -112,7 +113,7 @@ impl CompactionSchedule {
 }
 
 /// Runs the compaction loop until the future is dropped.
-pub(crate) async fn run<B: Backend>(backend: Arc<B>, kind: AutoCompaction) {
+pub(crate) async fn run<B: ApiBackend>(backend: Arc<B>, kind: AutoCompaction) {
     if kind != AutoCompaction::Off {
         tokio::join!(
             compact_on_schedule(&*backend, kind),
@@ -121,7 +122,7 @@ pub(crate) async fn run<B: Backend>(backend: Arc<B>, kind: AutoCompaction) {
     }
 }
 
-async fn compact_on_schedule(backend: &impl Backend, kind: AutoCompaction) {
+async fn compact_on_schedule(backend: &impl ApiBackend, kind: AutoCompaction) {
     let mut schedule = CompactionSchedule::new(kind, now());
     while let Some(pause) = schedule.pause() {
         schedule.note(backend.view().revision());
@@ -135,7 +136,7 @@ async fn compact_on_schedule(backend: &impl Backend, kind: AutoCompaction) {
     }
 }
 
-async fn compact_when_full(backend: &impl Backend, kind: AutoCompaction) {
+async fn compact_when_full(backend: &impl ApiBackend, kind: AutoCompaction) {
     let mut schedule = LowSpaceSchedule::new(kind != AutoCompaction::WhenFull);
     loop {
         tokio::time::sleep(FULL_PAUSE).await;
@@ -148,7 +149,7 @@ async fn compact_when_full(backend: &impl Backend, kind: AutoCompaction) {
 }
 
 /// Proposes a compaction, logs its outcome, and returns whether the history is compacted up to `target`.
-async fn compact(backend: &impl Backend, target: Revision) -> bool {
+async fn compact(backend: &impl ApiBackend, target: Revision) -> bool {
     let revision = target.get();
     let command = Command {
         kind: Some(Kind::Compact(Compact {
@@ -158,7 +159,7 @@ async fn compact(backend: &impl Backend, target: Revision) -> bool {
         actor: Some(Actor::internal()),
     };
     match backend
-        .propose(command)
+        .propose(command.into(), ClientId::default(), None)
         .await
         .map(|applied| applied.outcome.result)
     {

@@ -2,8 +2,9 @@
 //!
 //! Clients match errors by their message, so all of this crate's error messages must be defined here.
 
-use crate::backend::{ProposeError, ReadError};
-use almadia_member::{MemberChangeError, MembershipRefusal, MoveLeaderError};
+use crate::backend::ReadError;
+use almadia_member::internal::RequestError;
+use almadia_member::{MembershipRefusal, MoveLeaderError};
 use almadia_store::{AuthRefusal, ImportRefusal, Refusal};
 use tonic::{Code, Status};
 
@@ -414,20 +415,6 @@ impl From<ApiError> for Status {
     }
 }
 
-impl From<ProposeError> for ApiError {
-    fn from(error: ProposeError) -> Self {
-        match error {
-            ProposeError::Busy => Self::TooManyRequests,
-            ProposeError::TimedOut => Self::TimedOut,
-            ProposeError::Stopped => Self::Stopped,
-            ProposeError::NoSpace => Self::NoSpace,
-            ProposeError::Corrupt => Self::Corrupt,
-            ProposeError::TooLarge => Self::RequestTooLarge,
-            ProposeError::Malformed => Self::TooManyOperations,
-        }
-    }
-}
-
 impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> Self {
         match error {
@@ -440,10 +427,10 @@ impl From<ReadError> for ApiError {
     }
 }
 
-impl From<MemberChangeError> for ApiError {
-    fn from(error: MemberChangeError) -> Self {
+impl From<RequestError> for ApiError {
+    fn from(error: RequestError) -> Self {
         match error {
-            MemberChangeError::Refused(refusal) => match refusal {
+            RequestError::Membership(refusal) => match refusal {
                 MembershipRefusal::MemberNotFound => Self::MemberNotFound,
                 MembershipRefusal::IdTaken => Self::MemberExists,
                 MembershipRefusal::PeerUrlTaken => Self::PeerUrlExists,
@@ -453,11 +440,18 @@ impl From<MemberChangeError> for ApiError {
                 MembershipRefusal::NotLearner => Self::NotLearner,
                 MembershipRefusal::LearnerNotReady => Self::LearnerNotReady,
             },
-            MemberChangeError::NoLeader => Self::NoLeader,
-            MemberChangeError::TimedOut => Self::TimedOut,
-            MemberChangeError::Stopped => Self::Stopped,
-            MemberChangeError::Busy => Self::TooManyRequests,
-            MemberChangeError::Corrupt => Self::Corrupt,
+            RequestError::NoLeader => Self::NoLeader,
+            RequestError::TimedOut => Self::TimedOut,
+            RequestError::Stopped => Self::Stopped,
+            RequestError::Busy | RequestError::RateLimited { .. } => Self::TooManyRequests,
+            RequestError::NoSpace(_)
+            | RequestError::LowPriority { .. }
+            | RequestError::CopiesTooMuch { .. }
+            | RequestError::DeletesTooMuch { .. } => Self::NoSpace,
+            RequestError::TooLarge => Self::RequestTooLarge,
+            RequestError::Malformed => Self::TooManyOperations,
+            RequestError::PermissionDenied => Self::Auth(AuthRefusal::PermissionDenied),
+            RequestError::Corrupt => Self::Corrupt,
         }
     }
 }

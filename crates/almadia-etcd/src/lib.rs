@@ -4,8 +4,8 @@
 //! as the login throttle, the compactor and the console's history. It validates the form of a request; the store checks
 //! its content.
 //!
-//! Request path: [`serve`] (connections) → [`ApiService`] (router) → `transport` (bytes to message) → [`check`]
-//! (validation) → [`translate`] (message to command) → [`Backend`] (the member) → `encode` (outcome to bytes). Errors
+//! Request path: `serve` (connections) → [`ApiService`] (router) → `transport` (bytes to message) → [`check`]
+//! (validation) → [`translate`] (message to command) → [`backend`] (the member) → `encode` (outcome to bytes). Errors
 //! are in [`error`].
 //!
 //! Module dependency order: `router` → `http`, `services` → `context` → `messages`, `transport`, `auth` → `spans` →
@@ -32,15 +32,14 @@ pub mod spans;
 mod transport;
 mod usage;
 
-pub use almadia_member::{ClientId, SubmitError};
+pub use almadia_member::ClientId;
 pub use almadia_metrics::{IntoNumber, Labels, Source};
 pub use almadia_proto::password::password_in;
 pub use auth::{AuthConfig, Jwt, JwtError, RootPassword, TokenKind};
 pub use backend::{
-    AppliedCommand, Backend, ClusterBackend, ClusterMember, ClusterMonitor, EventKind, FaultSwitch, Health,
-    HealthProblem, Identity, IsolatedPeers, LeaderRequestError, LeaseBackend, MaintenanceBackend, Member,
-    MemberInfo, MemberObservation, OverviewBackend, OverviewFuture, ProposeError, ReadError, Report,
-    ReportedEvent, Status, TimeLeft, WatchBackend,
+    AppliedCommand, ClusterMember, ClusterMonitor, EventKind, FaultSwitch, Health, HealthProblem, Identity,
+    IsolatedPeers, LeaderRequestError, Member, MemberInfo, MemberObservation, OverviewFuture, ReadError,
+    Report, ReportedEvent, Status, TimeLeft,
 };
 pub use compactor::AutoCompaction;
 pub use config::Config;
@@ -49,21 +48,19 @@ pub use http::startup::StartupStatus;
 pub use limits::Limits;
 pub use messages::{check, position, translate};
 pub use metrics::Sources;
-#[doc(hidden)]
-pub use released::{Fault, Originated, Sheet, snapshot};
+pub use released::*;
 pub use router::ApiService;
-pub use serve::{
-    Connection, Connections, Transport, serve, serve_member, serve_starting, serve_starting_member,
-    serve_starting_member_traced, serve_starting_traced,
-};
+pub use serve::{Connection, Connections, Transport};
 pub use transport::activity::Activity;
 pub use transport::client_connection::ClientConnection;
 pub use transport::coalesce::{self, Coalesced};
 pub use transport::connection_info::ServedProtocols;
 pub use transport::connection_info::{CertificateName, ConnectionInfo, Origin};
 
+/// Items for Almadia's own crates, without a compatibility promise.
 #[doc(hidden)]
-pub use self::{
-    ApiService as Edge, AppliedCommand as Applied, IsolatedPeers as CutOff, OverviewFuture as Looking,
-    ServedProtocols as Served,
-};
+pub mod internal {
+    pub use crate::backend::api_backend::ApiBackend;
+    pub use crate::backend::member_backend::MemberBackend;
+    pub use crate::serve::ServeOptions;
+}

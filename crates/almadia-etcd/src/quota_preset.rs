@@ -3,6 +3,7 @@
 use crate::messages::translate;
 use crate::proto::almadia_v1::Quota;
 use almadia_command::{Actor, ClusterVersion, Control, ControlKind, Entry, QuotaList};
+use almadia_member::internal::propose;
 use almadia_member::{ClientId, Member};
 use almadia_proto::message;
 pub use almadia_proto::quota_preset::{KUBERNETES_PREFIX, kubernetes, named};
@@ -20,7 +21,7 @@ pub async fn apply_initial(member: Member, quotas: Vec<Quota>) {
     entry.command.actor = Some(Actor::internal());
     while !member.view().quotas().is_configured() {
         if member.view().cluster_version() >= ClusterVersion::HISTORY && member.status().is_leader {
-            let applied = member.submit(entry.clone(), ClientId::default()).await;
+            let applied = propose(&member, entry.clone(), ClientId::default(), None).await;
             if applied.is_ok_and(|applied| applied.outcome.result.is_ok()) {
                 tracing::info!(quotas = quotas.len(), "applied the initial quota preset");
             }

@@ -2,7 +2,7 @@
 //!
 //! This module and [`crate::serve`] are the crate's top layer: `services`, `transport` and `http` do not import it.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::config::Config;
 use crate::context::{Call, ServiceContext};
 use crate::error::ApiError;
@@ -66,7 +66,7 @@ impl<B> Clone for ApiService<B> {
     }
 }
 
-impl<B: Backend> ApiService<B> {
+impl<B: ApiBackend> ApiService<B> {
     /// Creates the service for a running member.
     pub fn new(backend: Arc<B>, config: Config) -> Self {
         let edge = Self::starting(&config, Arc::new(|| (Phase::Starting, String::new())));
@@ -185,7 +185,7 @@ impl<B: Backend> ApiService<B> {
     }
 }
 
-impl<B: Backend> Service<http::Request<Body>> for ApiService<B> {
+impl<B: ApiBackend> Service<http::Request<Body>> for ApiService<B> {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
@@ -219,7 +219,7 @@ impl<B: Backend> Service<http::Request<Body>> for ApiService<B> {
 type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Option<http::Response<Body>>> + Send + 'a>>;
 
 /// Boxed version of [`answer`] for the JSON gateway, which must not import the router.
-fn answer_boxed<B: Backend>(
+fn answer_boxed<B: ApiBackend>(
     shared: Arc<ServiceContext<B>>,
     request: http::Request<Body>,
 ) -> web::GrpcResponse {
@@ -236,7 +236,7 @@ fn answer_boxed<B: Backend>(
 }
 
 /// Like [`answer`], for a request that is sampled for distributed tracing.
-async fn answer_recorded<B: Backend>(
+async fn answer_recorded<B: ApiBackend>(
     shared: Arc<ServiceContext<B>>,
     request: http::Request<Body>,
     working: Option<WorkGuard>,
@@ -250,7 +250,7 @@ async fn answer_recorded<B: Backend>(
 ///
 /// This is a single future because each nested one would keep its own copy of the request, which causes cache misses
 /// with many clients.
-async fn answer<B: Backend>(
+async fn answer<B: ApiBackend>(
     shared: Arc<ServiceContext<B>>,
     request: http::Request<Body>,
     _working: Option<WorkGuard>,
@@ -321,7 +321,7 @@ fn ends_at_request_timeout(path: &str) -> bool {
 type AdmittedCall = (Call, Option<TenantStream>, Option<Duration>);
 
 /// Counts and admits a request, and frees its headers.
-fn begin<B: Backend>(
+fn begin<B: ApiBackend>(
     shared: &ServiceContext<B>,
     request: http::Request<Body>,
 ) -> (Option<&MethodMetrics>, http::Uri, Result<AdmittedCall, Status>) {
@@ -349,7 +349,7 @@ fn names(path: &str) -> Option<(&str, &str)> {
 }
 
 /// Passes a call to its service.
-fn route<'a, B: Backend>(
+fn route<'a, B: ApiBackend>(
     shared: &'a Arc<ServiceContext<B>>,
     path: &'a str,
     call: Call,

@@ -2,7 +2,8 @@
 //!
 //! It opens no socket and checks no certificate; the caller passes connections in.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
+use crate::backend::member_backend::MemberBackend;
 use crate::compactor;
 use crate::config::Config;
 use crate::http::startup::StartupStatus;
@@ -30,76 +31,7 @@ const QUIET_MIN: Duration = Duration::from_millis(20);
 /// Maximum time for which new connections are accepted during shutdown.
 const LAST_CLIENTS_MAX: Duration = Duration::from_millis(200);
 
-/// Serves etcd's API on every connection of `incoming` until `shutdown` completes. Then stops accepting, ends streams,
-/// drains the remaining requests, closes the connections and returns. The wait for clients that do not read their final
-/// responses is bounded by the maximum request duration.
-///
-/// Dropping `incoming` must close its listeners at once: clients reconnect as soon as their connection is closed, and
-/// one that is reset in the listener's backlog cannot tell whether its request was applied.
-///
-/// Connections should have `TCP_NODELAY` set: writes are coalesced already, so Nagle's algorithm only delays them.
-pub async fn serve<B, I, IO, E>(
-    backend: Arc<B>,
-    config: Config,
-    incoming: I,
-    shutdown: impl Future<Output = ()>,
-) where
-    B: Backend,
-    I: Stream<Item = Result<IO, E>>,
-    IO: AsyncRead + AsyncWrite + Origin + Unpin + Send + 'static,
-    E: std::fmt::Display,
-{
-    let edge = ApiService::new(Arc::clone(&backend), config.clone());
-    let mut tasks = JoinSet::new();
-    tasks.spawn(compactor::run(backend, config.auto_compaction));
-    accept(edge, &config, tasks, incoming, shutdown).await;
-}
-
-/// Like [`serve`], for a member that is still starting. Until `member` resolves to the member and its settings, probes
-/// are answered from `status`, other HTTP/1 requests wait, and gRPC handshakes are delayed.
-pub async fn serve_starting<B, I, IO, E>(
-    member: impl Future<Output = (Arc<B>, Config)> + Send + 'static,
-    status: StartupStatus,
-    config: Config,
-    incoming: I,
-    shutdown: impl Future<Output = ()>,
-) where
-    B: Backend,
-    I: Stream<Item = Result<IO, E>>,
-    IO: AsyncRead + AsyncWrite + Origin + Unpin + Send + 'static,
-    E: std::fmt::Display,
-{
-    serve_starting_traced(member, status, config, None, incoming, shutdown).await;
-}
-
-/// Like [`serve_starting`], with optional distributed tracing.
-pub async fn serve_starting_traced<B, I, IO, E>(
-    member: impl Future<Output = (Arc<B>, Config)> + Send + 'static,
-    status: StartupStatus,
-    config: Config,
-    tracer: Option<Arc<dyn Tracer>>,
-    incoming: I,
-    shutdown: impl Future<Output = ()>,
-) where
-    B: Backend,
-    I: Stream<Item = Result<IO, E>>,
-    IO: AsyncRead + AsyncWrite + Origin + Unpin + Send + 'static,
-    E: std::fmt::Display,
-{
-    let edge = ApiService::starting_traced(&config, status, tracer);
-    let mut tasks = JoinSet::new();
-    let starting = edge.clone();
-    tasks.spawn(async move {
-        let (member, config) = member.await;
-        let auto_compaction = config.auto_compaction;
-        starting.start(Arc::clone(&member), config);
-        drop(starting);
-        compactor::run(member, auto_compaction).await;
-    });
-    accept(edge, &config, tasks, incoming, shutdown).await;
-}
-
-/// A type-erased connection and its client information, for [`serve_member`].
+/// A type-erased connection and its client information.
 pub type Connection = ConnectionInfo<Box<dyn Transport>>;
 
 /// A bidirectional byte stream to a client.
@@ -110,55 +42,70 @@ impl<IO: AsyncRead + AsyncWrite + Unpin + Send> Transport for IO {}
 /// A stream of incoming connections.
 pub type Connections = Pin<Box<dyn Stream<Item = Result<Connection, Infallible>> + Send>>;
 
-/// Non-generic version of [`serve`], so that the API layer is compiled once in this crate, in parallel with the server
-/// crate, and not again in the binary.
-pub fn serve_member(
-    member: Member,
-    config: Config,
-    incoming: Connections,
-    shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
-) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    Box::pin(serve(Arc::new(member), config, incoming, shutdown))
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// How clients are served, from the moment at which the listeners are open.
+pub struct ServeOptions {
+    /// The settings of connections, and of the requests that arrive before the member has started.
+    pub config: Config,
+    /// Answers probes until the member has started. Other HTTP/1 requests wait, and gRPC handshakes are delayed.
+    pub status: StartupStatus,
+    /// Enables distributed tracing.
+    pub tracer: Option<Arc<dyn Tracer>>,
 }
 
-/// Non-generic version of [`serve_starting`], compiled in this crate.
-pub fn serve_starting_member(
-    member: Pin<Box<dyn Future<Output = (Member, Config)> + Send>>,
-    status: StartupStatus,
-    config: Config,
-    incoming: Connections,
-    shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
-) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    serve_starting_member_traced(member, status, config, None, incoming, shutdown)
-}
+impl ServeOptions {
+    /// Serves etcd's API on every connection of `incoming` until `shutdown` completes. Then stops accepting, ends
+    /// streams, drains the remaining requests for at most the request timeout, and closes the connections.
+    ///
+    /// Dropping `incoming` must close its listeners at once: clients reconnect as soon as their connection is closed,
+    /// and one that is reset in the listener's backlog cannot tell whether its request was applied.
+    ///
+    /// It is not generic, so that the API layer is compiled in this crate and not again in the binary.
+    pub fn serve(
+        self,
+        member: BoxFuture<(Member, Config)>,
+        incoming: Connections,
+        shutdown: BoxFuture<()>,
+    ) -> BoxFuture<()> {
+        let backend = async {
+            let (member, config) = member.await;
+            (Arc::new(MemberBackend(member)), config)
+        };
+        Box::pin(self.serve_backend(backend, incoming, shutdown))
+    }
 
-/// Non-generic version of [`serve_starting_traced`], compiled in this crate.
-pub fn serve_starting_member_traced(
-    member: Pin<Box<dyn Future<Output = (Member, Config)> + Send>>,
-    status: StartupStatus,
-    config: Config,
-    tracer: Option<Arc<dyn Tracer>>,
-    incoming: Connections,
-    shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
-) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    let member = async {
-        let (member, config) = member.await;
-        (Arc::new(member), config)
-    };
-    Box::pin(serve_starting_traced(
-        member, status, config, tracer, incoming, shutdown,
-    ))
+    pub(crate) async fn serve_backend<B: ApiBackend, IO>(
+        self,
+        member: impl Future<Output = (Arc<B>, Config)> + Send + 'static,
+        incoming: impl Stream<Item = Result<IO, impl std::fmt::Display>>,
+        shutdown: impl Future<Output = ()>,
+    ) where
+        IO: AsyncRead + AsyncWrite + Origin + Unpin + Send + 'static,
+    {
+        let edge = ApiService::starting_traced(&self.config, self.status, self.tracer);
+        let mut tasks = JoinSet::new();
+        let starting = edge.clone();
+        tasks.spawn(async move {
+            let (member, config) = member.await;
+            let auto_compaction = config.auto_compaction;
+            starting.start(Arc::clone(&member), config);
+            drop(starting);
+            compactor::run(member, auto_compaction).await;
+        });
+        accept(edge, &self.config, tasks, incoming, shutdown).await;
+    }
 }
 
 /// Serves `incoming` until `shutdown`, then shuts down gracefully. `tasks` run while clients are accepted.
-async fn accept<B, I, IO, E>(
+pub(crate) async fn accept<B, I, IO, E>(
     edge: ApiService<B>,
     config: &Config,
     mut tasks: JoinSet<()>,
     incoming: I,
     shutdown: impl Future<Output = ()>,
 ) where
-    B: Backend,
+    B: ApiBackend,
     I: Stream<Item = Result<IO, E>>,
     IO: AsyncRead + AsyncWrite + Origin + Unpin + Send + 'static,
     E: std::fmt::Display,
@@ -202,7 +149,7 @@ async fn accept<B, I, IO, E>(
 }
 
 /// Spawns a task to serve the connection, or closes the connection if no slot is free.
-fn begin<B: Backend, IO>(
+fn begin<B: ApiBackend, IO>(
     io: IO,
     edge: &ApiService<B>,
     protocol: &ConnectionSettings,

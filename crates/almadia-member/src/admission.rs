@@ -4,19 +4,19 @@
 //! how an entry is applied.
 
 mod rate;
+#[cfg(test)]
+mod tests;
 mod writes;
 
-use crate::disk_allowance::DiskAllowance;
-use crate::gate::{CheckpointFailure, SpaceGate, WriteAccess};
-use crate::member::ProposeError;
-use crate::proposer::ProposalFailure;
-use crate::waiters::Rejection;
+use crate::gate::{AdmissionState, CheckpointFailure, Restriction, WriteAccess, WriteGate};
+use crate::request_error::{RequestError, Shortage};
+use almadia_command::planted::Mutant;
 use almadia_command::{Command, Entry, Kind, Priority, Proposal};
 use almadia_metrics::{Counter, MetricsWriter};
 use almadia_store::{Growth, RequiredPermission, View};
 use bytes::Bytes;
 use rate::{RateCharge, RateLimiter};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use tokio::time::Instant;
 
 /// Rate limit for lease grants that use reserved space, so that a flood of grants cannot exhaust it.
@@ -25,64 +25,8 @@ const RESERVED_GRANTS_PER_SECOND: u64 = 10;
 /// A command that produces no more than this is charged only for its own size.
 const UNCHARGED_BYTES_MAX: u64 = 16 * 1024;
 
-/// An error from submitting a command.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum SubmitError {
-    /// The proposal failed for a reason unrelated to the command's keys.
-    #[error(transparent)]
-    Propose(#[from] ProposeError),
-    /// A prefix's write rate limit was exceeded. The command was not applied.
-    #[error(
-        "rate limit exceeded for prefix \"{}\": the limit is {writes_per_second} writes per second",
-        prefix.escape_ascii()
-    )]
-    RateLimited {
-        /// The prefix of the quota.
-        prefix: Bytes,
-        /// The quota's rate limit.
-        writes_per_second: u64,
-    },
-    /// Disk space or memory is low, and the command has low priority. It was not applied.
-    #[error(
-        "database space is low: writes to the low-priority prefix \"{}\" are rejected",
-        prefix.escape_ascii()
-    )]
-    LowPriority {
-        /// The prefix of the quota that sets the priority.
-        prefix: Bytes,
-    },
-    /// The values that the command copies with `ignore_value` do not fit into the memory budget. It was not applied.
-    #[error(
-        "the request would copy more than {bytes_max} bytes with ignore_value; split the transaction, or raise --memory-budget-bytes"
-    )]
-    CopiesTooMuch {
-        /// The limit for one request.
-        bytes_max: u64,
-    },
-    /// The volume has no space for the tombstones of the keys that the command deletes. It was not applied.
-    #[error(
-        "the deletion needs about {bytes} bytes of disk space, but {bytes_max} are available; delete fewer keys at a time and compact after each deletion, or free up space on the volume"
-    )]
-    DeletesTooMuch {
-        /// The estimated size of the tombstones.
-        bytes: u64,
-        /// The space that is available for them.
-        bytes_max: u64,
-    },
-}
-
-impl From<SubmitError> for ProposeError {
-    fn from(error: SubmitError) -> Self {
-        match error {
-            SubmitError::Propose(error) => error,
-            SubmitError::RateLimited { .. } => Self::Busy,
-            SubmitError::LowPriority { .. }
-            | SubmitError::CopiesTooMuch { .. }
-            | SubmitError::DeletesTooMuch { .. } => Self::NoSpace,
-        }
-    }
-}
+/// A deletion whose tombstones are no larger is admitted even without free space.
+const SMALL_COMMAND_BYTES: u64 = 64 * 1024;
 
 /// How an admitted command is queued.
 #[derive(Clone, Copy, Debug, Default)]
@@ -101,7 +45,7 @@ pub(crate) struct WriteClass {
 /// A member's admission control state: the free space check and the rate limiters.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    gate: SpaceGate,
+    gate: Arc<WriteGate>,
     rates: Mutex<RateLimiter>,
     reserved_grants: Mutex<RateLimiter>,
     rejected: RejectedWrites,
@@ -118,101 +62,102 @@ struct RejectedWrites {
 }
 
 impl Admission {
-    pub(crate) fn gate(&self) -> &SpaceGate {
+    pub(crate) fn gate(&self) -> &Arc<WriteGate> {
         &self.gate
     }
 
     /// Runs admission checks on a command from a client of this member.
-    pub(crate) fn admit(&self, command: &Command, view: &View) -> Result<WriteClass, ProposalFailure> {
-        let growth = view.growth(command);
+    pub(crate) fn admit(&self, command: &Command, view: &View) -> Result<WriteClass, RequestError> {
+        let (state, growth) = (self.gate.state(), view.growth(command));
+        let class = self.check(&state, state.local_restriction(), command, growth, view)?;
         let produced_bytes = growth
             .memory_bytes
             .min(growth.disk_bytes)
             .max(view.response_bytes(command));
-        self.check(command, growth, view, self.gate.local_access())
-            .map(|class| WriteClass {
-                visited_keys: view.cost(command),
-                produced_bytes: if produced_bytes > UNCHARGED_BYTES_MAX {
-                    produced_bytes
-                } else {
-                    0
-                },
-                copies_values: growth.copied_bytes > 0,
-                ..class
-            })
-            .map_err(|rejection| match rejection {
-                Rejection::RateLimit => ProposalFailure::RateLimit,
-                Rejection::NoSpace | Rejection::NotLeader => ProposeError::NoSpace.into(),
-            })
+        Ok(WriteClass {
+            visited_keys: view.cost(command),
+            produced_bytes: if produced_bytes > UNCHARGED_BYTES_MAX {
+                produced_bytes
+            } else {
+                0
+            },
+            copies_values: growth.copied_bytes > 0,
+            ..class
+        })
     }
 
     /// Checks a forwarded proposal. All writes go through the leader, so rate limits apply cluster-wide.
-    pub(crate) fn admit_forwarded(&self, proposal: &Proposal, view: &View) -> Result<(), Rejection> {
-        let mut access = self.gate.access();
-        if !self.gate.allowance().take(proposal.bytes().len() as u64, 0) {
-            access = access.max(WriteAccess::Reserve);
+    pub(crate) fn admit_forwarded(
+        &self,
+        state: &AdmissionState,
+        proposal: &Proposal,
+        view: &View,
+    ) -> Result<(), RequestError> {
+        let mut restriction = state.restriction();
+        if !self.gate.charge(&state.disk, proposal.bytes().len() as u64, 0) {
+            restriction = restriction.max((WriteAccess::Reserve, Shortage::Disk));
         }
+        let (access, shortage) = restriction;
         // A command copies each value at most once, and may always copy a quarter of the budget.
-        let may_lack_memory = self.gate.do_checkpoints_fail()
+        let may_lack_memory = state.checkpoint_failure.is_some()
             || view.sizes().live_bytes > view.memory_plan().budget_bytes() / 4;
-        if access <= WriteAccess::NoLowPriority && view.quotas().is_empty() && !may_lack_memory {
+        if !access.rejects_puts() && view.quotas().is_empty() && !may_lack_memory {
             return Ok(());
         }
         match Entry::decode_bytes(proposal.command()) {
-            Ok(entry) => self
-                .check(&entry.command, view.growth(&entry.command), view, access)
+            Ok(Entry { command, .. }) => self
+                .check(state, restriction, &command, view.growth(&command), view)
                 .map(drop),
-            Err(_) if access > WriteAccess::NoLowPriority => Err(Rejection::NoSpace),
+            Err(_) if access.rejects_puts() => Err(RequestError::NoSpace(shortage)),
             // Applying it reports the error.
             Err(_) => Ok(()),
         }
     }
 
-    /// Charges a command that stores data to the free space when it leaves the queue. Returns false if it does not fit,
-    /// unless this member is full and defers to a leader that has space.
-    pub(crate) fn fits_disk(&self, entry_bytes: u64, copied_bytes: u64) -> bool {
-        self.gate.allowance().take(entry_bytes, copied_bytes)
-            || self.gate.is_disk_low() && self.gate.local_access() == WriteAccess::Everything
-    }
-
-    /// Repeats the checks of memory for an encoded entry that leaves the queue.
-    pub(crate) fn still_fits(&self, entry: &Bytes, view: &View) -> bool {
-        let Ok(Entry { command, .. }) = Entry::decode_bytes(entry.clone()) else {
-            return true;
-        };
-        !command.kind.as_ref().is_some_and(almadia_store::stores)
-            || self.fits_memory(view.growth(&command), view)
-            || self.unblocks_checkpoints(&command, view.growth(&command), view)
-    }
-
-    /// Whether a command that stores data can be applied. While checkpoints fail, it must not wait for one, because it
-    /// would block the deletions after it. Half of the backlog is left for the commands in flight.
-    fn fits_memory(&self, growth: Growth, view: &View) -> bool {
-        let backlog_bytes = view.backlog_bytes().saturating_add(growth.memory_bytes);
-        !copies_too_much(growth, view)
-            && match self.gate.checkpoint_failure() {
-                CheckpointFailure::None => true,
-                CheckpointFailure::Local => backlog_bytes <= view.backlog_bytes_max() / 2,
-                CheckpointFailure::Quorum => false,
-            }
+    /// Checks an admitted entry again as it leaves the queue, which may hold more data than the reserve or the memory,
+    /// and charges it to the free space.
+    pub(crate) fn admit_dequeued(
+        &self,
+        state: &AdmissionState,
+        entry: &Bytes,
+        class: WriteClass,
+        view: &View,
+    ) -> Result<(), RequestError> {
+        let (access, shortage) = state.local_restriction();
+        if class.yields_to_reserve && state.guards_reserve() {
+            return Err(RequestError::NoSpace(shortage));
+        }
+        if (state.checkpoint_failure.is_some() || class.copies_values)
+            && let Ok(Entry { command, .. }) = Entry::decode_bytes(entry.clone())
+            && command.kind.as_ref().is_some_and(almadia_store::stores)
+            && !unblocks_checkpoints(state, &command, view)
+        {
+            check_memory(state, view.growth(&command), view)?;
+        }
+        let copied_bytes = class.produced_bytes * u64::from(class.copies_values);
+        let defers_to_leader = state.disk.is_low() && access == WriteAccess::Everything;
+        let fits = !class.yields_to_reserve
+            || self.gate.charge(&state.disk, entry.len() as u64, copied_bytes)
+            || defers_to_leader;
+        fits.then_some(()).ok_or(RequestError::NoSpace(Shortage::Disk))
     }
 
     fn check(
         &self,
+        state: &AdmissionState,
+        (access, shortage): Restriction,
         command: &Command,
         growth: Growth,
         view: &View,
-        access: WriteAccess,
-    ) -> Result<WriteClass, Rejection> {
-        let is_full = access >= WriteAccess::Reserve && self.gate.is_disk_low();
-        if is_full && self.unblocks_checkpoints(command, growth, view) {
-            return Ok(WriteClass::default());
+    ) -> Result<WriteClass, RequestError> {
+        if access.rejects_puts() && state.disk.is_low() {
+            if unblocks_checkpoints(state, command, view) {
+                return Ok(WriteClass::default());
+            }
+            check_tombstones(state, command, growth, view)?;
         }
-        if access == WriteAccess::Nothing && !command.kind.as_ref().is_some_and(frees_much) {
-            return Err(Rejection::NoSpace);
-        }
-        if is_full && self.gate.allowance().deletes_too_much(command, growth, view) {
-            return Err(Rejection::NoSpace);
+        if access == WriteAccess::Reclamation && !command.kind.as_ref().is_some_and(frees_much) {
+            return Err(RequestError::NoSpace(shortage));
         }
         let Some(kind) = &command.kind else {
             return Ok(WriteClass::default());
@@ -228,8 +173,10 @@ impl Admission {
             (priority, charges) = (Priority::Normal, Vec::new());
         }
         let stores = almadia_store::stores(kind);
-        // Keys that expire, such as those of a leader election, can only be renewed with a new lease.
-        let is_reserved_grant = matches!(kind, Kind::LeaseGrant(_)) && self.gate.admits_lease_grants();
+        // Keys that expire, such as those of a leader election, can only be renewed with a new lease. Leases stay in
+        // memory, so they cannot use its reserve.
+        let is_reserved_grant =
+            matches!(kind, Kind::LeaseGrant(_)) && state.has_reserve && !state.memory.rejects_puts();
         let is_admitted = !stores
             || match access {
                 WriteAccess::Everything => true,
@@ -238,39 +185,26 @@ impl Admission {
                     is_reserved_grant && self.take_reserved_grant()
                         || priority == Priority::High && !writes::grows(kind, view)
                 }
-                WriteAccess::NoData | WriteAccess::Nothing => false,
+                WriteAccess::NoData | WriteAccess::Reclamation => false,
             };
-        if !is_admitted || stores && !self.fits_memory(growth, view) {
-            return Err(Rejection::NoSpace);
+        if !is_admitted {
+            return Err(match writes::low_priority_prefix(kind, view.quotas()) {
+                Some(prefix) => RequestError::LowPriority { prefix },
+                None => RequestError::NoSpace(shortage),
+            });
+        }
+        if stores {
+            check_memory(state, growth, view)?;
         }
         if !charges.is_empty() {
             let mut rates = self.rates.lock().expect("no task panics while holding the rates");
-            if !rates.take(&charges, priority, Instant::now()) {
-                return Err(Rejection::RateLimit);
-            }
+            rates.take(&charges, priority, Instant::now())?;
         }
         Ok(WriteClass {
             priority,
             yields_to_reserve: stores && priority != Priority::High && !is_reserved_grant,
             ..WriteClass::default()
         })
-    }
-
-    fn unblocks_checkpoints(&self, command: &Command, growth: Growth, view: &View) -> bool {
-        matches!(command.kind, Some(Kind::Put(_)))
-            && self.gate.do_checkpoints_fail()
-            && DiskAllowance::needs_revision(growth, view)
-    }
-
-    /// Returns the error for a deletion that does not fit on the volume, if `command` is one.
-    fn oversized_deletion(&self, command: &Command, view: &View) -> Option<SubmitError> {
-        let allowance = self.gate.allowance();
-        allowance
-            .deletes_too_much(command, view.growth(command), view)
-            .then(|| SubmitError::DeletesTooMuch {
-                bytes: view.range_deletion_bytes(command),
-                bytes_max: allowance.tombstone_bytes_max(),
-            })
     }
 
     fn take_reserved_grant(&self) -> bool {
@@ -283,52 +217,20 @@ impl Admission {
             .reserved_grants
             .lock()
             .expect("no task panics while holding the rates");
-        grants.take(&[charge], Priority::Normal, Instant::now())
+        grants.take(&[charge], Priority::Normal, Instant::now()).is_ok()
     }
 
-    /// Counts a failed proposal, and converts it to an error that names the responsible prefix.
-    pub(crate) fn explain(&self, failure: ProposalFailure, entry: Bytes, view: &View) -> SubmitError {
-        let command = || Some(Entry::decode_bytes(entry.clone()).ok()?.command);
-        let kind = || command()?.kind;
-        let is_oversized = || command().is_some_and(|command| copies_too_much(view.growth(&command), view));
-        let error = match failure {
-            ProposalFailure::RateLimit => {
-                let lowest_rate = |kind: Kind| {
-                    let charges = writes::rate_charges(&kind, view.quotas());
-                    let lowest = charges
-                        .into_iter()
-                        .min_by_key(|charge| charge.writes_per_second)?;
-                    Some(SubmitError::RateLimited {
-                        prefix: lowest.prefix.clone(),
-                        writes_per_second: lowest.writes_per_second,
-                    })
-                };
-                // The leader may know a quota that this member has not applied yet.
-                kind().and_then(lowest_rate).unwrap_or(ProposeError::Busy.into())
-            }
-            ProposalFailure::Error(ProposeError::NoSpace) if is_oversized() => SubmitError::CopiesTooMuch {
-                bytes_max: view.copied_bytes_max(),
-            },
-            ProposalFailure::Error(ProposeError::NoSpace) => command()
-                .and_then(|command| self.oversized_deletion(&command, view))
-                .or_else(|| {
-                    kind()
-                        .and_then(|kind| writes::low_priority_prefix(&kind, view.quotas()))
-                        .map(|prefix| SubmitError::LowPriority { prefix })
-                })
-                .unwrap_or(ProposeError::NoSpace.into()),
-            ProposalFailure::Error(error) => error.into(),
-        };
-        match &error {
-            SubmitError::RateLimited { .. } => self.rejected.rate.inc(),
-            SubmitError::LowPriority { .. } => self.rejected.low_priority.inc(),
-            SubmitError::Propose(ProposeError::Busy) => self.rejected.overload.inc(),
-            SubmitError::Propose(ProposeError::NoSpace)
-            | SubmitError::CopiesTooMuch { .. }
-            | SubmitError::DeletesTooMuch { .. } => self.rejected.no_space.inc(),
-            SubmitError::Propose(_) => {}
+    /// Counts a client's failed proposal, if this member or the leader has rejected it.
+    pub(crate) fn count_rejection(&self, error: &RequestError) {
+        match error {
+            RequestError::RateLimited { .. } => self.rejected.rate.inc(),
+            RequestError::LowPriority { .. } => self.rejected.low_priority.inc(),
+            RequestError::Busy => self.rejected.overload.inc(),
+            RequestError::NoSpace(_)
+            | RequestError::CopiesTooMuch { .. }
+            | RequestError::DeletesTooMuch { .. } => self.rejected.no_space.inc(),
+            _ => {}
         }
-        error
     }
 
     /// Counts a command that the store has rejected for lack of space, due to an alarm or else a quota.
@@ -369,8 +271,49 @@ fn frees_much(kind: &Kind) -> bool {
     }
 }
 
-fn copies_too_much(growth: Growth, view: &View) -> bool {
-    growth.copied_bytes > 0 && growth.copied_bytes > view.copied_bytes_max()
+/// Checks that a command that stores data can be applied. While checkpoints fail, it must not wait for one, because it
+/// would block the deletions after it. Half of the backlog is left for the commands in flight.
+fn check_memory(state: &AdmissionState, growth: Growth, view: &View) -> Result<(), RequestError> {
+    if growth.copied_bytes > 0 && growth.copied_bytes > view.copied_bytes_max() {
+        let bytes_max = view.copied_bytes_max();
+        return Err(RequestError::CopiesTooMuch { bytes_max });
+    }
+    let fits = || view.backlog_bytes().saturating_add(growth.memory_bytes) <= view.backlog_bytes_max() / 2;
+    match state.checkpoint_failure {
+        None => Ok(()),
+        Some(CheckpointFailure::Local) if fits() => Ok(()),
+        Some(_) => Err(RequestError::NoSpace(Shortage::Checkpoints)),
+    }
+}
+
+/// Checks that the tombstones of a client's command can be written. A compaction at its revision would keep them for
+/// watches, and would therefore free nothing.
+fn check_tombstones(
+    state: &AdmissionState,
+    command: &Command,
+    growth: Growth,
+    view: &View,
+) -> Result<(), RequestError> {
+    let bytes_max = SMALL_COMMAND_BYTES.max(state.disk.tombstone_bytes_max.unwrap_or(u64::MAX));
+    let is_expiry = matches!(&command.kind, Some(Kind::LeaseRevoke(revoke)) if revoke.expired_in_term != 0);
+    if growth.disk_bytes <= bytes_max || is_expiry || Mutant::TombstonesDoNotFit.is_planted() {
+        return Ok(());
+    }
+    match view.range_deletion_bytes(command) {
+        bytes if bytes > bytes_max => Err(RequestError::DeletesTooMuch { bytes, bytes_max }),
+        _ => Ok(()),
+    }
+}
+
+/// Whether only a new revision can free the volume: the tombstones of the compacted revision are not written, and no key
+/// is left to delete. One small put is then admitted, so that the next compaction can pass them.
+fn unblocks_checkpoints(state: &AdmissionState, command: &Command, view: &View) -> bool {
+    matches!(command.kind, Some(Kind::Put(_)))
+        && state.checkpoint_failure.is_some()
+        && view.sizes().keys == 0
+        && view.compacted() == view.revision()
+        && view.growth(command).disk_bytes <= SMALL_COMMAND_BYTES
+        && view.disk_demand().unsaved_tombstone_bytes > 0
 }
 
 fn is_permitted(command: &Command, view: &View) -> bool {

@@ -65,7 +65,7 @@ impl Member {
         let quota_bytes = match files.total_bytes.get() {
             0 => QUOTA_BYTES_MAX,
             _ => total_bytes
-                .saturating_add(files.writable_bytes.get())
+                .saturating_add(self.admission_state().disk.writable_bytes)
                 .min(QUOTA_BYTES_MAX),
         };
         DatabaseSize::new(total_bytes, in_use_bytes, quota_bytes)

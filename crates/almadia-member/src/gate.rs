@@ -1,58 +1,31 @@
-//! Rejects commands that store data while disk, memory or quota is exhausted.
+//! Publishes the state from which admission decides, and meters the admitted writes.
 //!
 //! Commands are checked before they are appended, because all members must apply every committed entry. The write gate
 //! restricts commands in stages ([`WriteAccess`]), and reopens automatically.
 
-use crate::disk_allowance::DiskAllowance;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+mod disk_plan;
+mod write_rate;
 
-/// The level of free disk space, which determines the commands that are accepted.
+pub(crate) use disk_plan::{DiskPlan, SpaceDemand, Volumes};
+pub(crate) use write_rate::BatchSize;
+
+use crate::request_error::Shortage;
+use almadia_consensus::Consensus;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, RwLock};
+use tokio::time::Instant;
+use write_rate::{WritePacer, WriteRate};
+
+/// An entry needs space in the WAL, in a segment, and for the tombstones of its keys. The fourth part covers the commands
+/// that were in flight when the disk was planned.
+const ENTRY_FACTOR: u64 = 4;
+
+const NO_PANIC: &str = "no task panics while holding the gate";
+
+/// The set of commands that a resource allows, from least to most restrictive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum DiskSpace {
-    /// All commands are accepted.
-    #[default]
-    Sufficient,
-    /// Commands that store data are rejected; those that free space are accepted.
-    Low,
-    /// The WAL has no space for its next file: only range deletions, revocations and compactions are accepted.
-    Exhausted,
-}
-
-/// A resource limit, other than disk space, that can block writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ResourceLimit {
-    /// The member's memory budget.
-    Memory,
-    /// The configured quota for live data.
-    Quota,
-}
-
-impl ResourceLimit {
-    fn bit(self) -> u8 {
-        match self {
-            Self::Memory => 1,
-            Self::Quota => 2,
-        }
-    }
-}
-
-/// The flag bit for disk space, distinct from the bits of the other limits.
-const DISK_BIT: u8 = 4;
-
-/// The usage of a resource relative to the limit at which puts are rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ResourcePressure {
-    Wide,
-    /// The limit is near or reached: low-priority puts are rejected.
-    Narrow,
-    /// The limit is exceeded, and the reserve for high-priority writes is exhausted.
-    Spent,
-}
-
-/// The set of commands that the write gate admits, from least to most restrictive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WriteAccess {
+    #[default]
     Everything,
     /// All commands except low-priority ones that store data.
     NoLowPriority,
@@ -60,222 +33,113 @@ pub(crate) enum WriteAccess {
     Reserve,
     /// Commands that store no data, such as deletions and compactions.
     NoData,
-    Nothing,
+    /// The WAL has no space for its next file: only range deletions, revocations and compactions.
+    Reclamation,
 }
+
+impl WriteAccess {
+    /// Whether puts of normal priority are rejected.
+    pub(crate) fn rejects_puts(self) -> bool {
+        self >= Self::Reserve
+    }
+}
+
+/// The access that a member grants, and the resource that limits it.
+pub(crate) type Restriction = (WriteAccess, Shortage);
 
 /// Where checkpoints fail, so that nothing that is stored can leave memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckpointFailure {
-    None,
     /// On this member.
     Local,
     /// On a voter that this leader needs for its majority, and whose backlog is half full.
     Quorum,
 }
 
-/// The write gate, updated by the maintenance task and checked by proposers.
-#[derive(Clone, Debug, Default)]
-pub struct SpaceGate {
-    disk_space: Arc<AtomicU8>,
-    allowance: Arc<DiskAllowance>,
-    /// Bitmask of the limits that have been reached.
-    reached: Arc<AtomicU8>,
-    /// Bitmasks of the resources that are near or over their limit (`narrow`) and that have exhausted their reserve.
-    narrow: Arc<AtomicU8>,
-    spent: Arc<AtomicU8>,
+/// Everything that admission knows about the member's resources. Each decision uses one copy. The health monitor sets
+/// the last two fields, and the maintenance task the others.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct AdmissionState {
+    pub(crate) disk: DiskPlan,
+    pub(crate) memory: WriteAccess,
+    pub(crate) quota: WriteAccess,
     /// Whether any prefix has high priority.
-    has_reserve: Arc<AtomicBool>,
-    defers_to_leader: Arc<AtomicBool>,
-    checkpoint_failure: Arc<AtomicU8>,
+    pub(crate) has_reserve: bool,
+    /// The growth at which the log's volume outlasts a repeated snapshot transfer.
+    pub(crate) log_bytes_per_second: Option<u64>,
+    /// Whether this member forwards its clients' commands despite its own lack of space or memory. A follower receives
+    /// all entries anyway, so while a majority has capacity, rejecting its own clients would save nothing.
+    pub(crate) defers_to_leader: bool,
+    pub(crate) checkpoint_failure: Option<CheckpointFailure>,
 }
 
-impl SpaceGate {
-    /// Updates the disk space level. Returns true if it changed.
-    pub fn set(&self, disk_space: DiskSpace) -> bool {
-        self.disk_space.swap(disk_space as u8, Ordering::Relaxed) != disk_space as u8
+impl AdmissionState {
+    /// Returns the restriction by this member's scarcest resource.
+    pub(crate) fn restriction(&self) -> Restriction {
+        (self.disk.access, Shortage::Disk)
+            .max((self.memory, Shortage::Memory))
+            .max((self.quota, Shortage::Quota))
     }
 
-    pub(crate) fn allowance(&self) -> &DiskAllowance {
-        &self.allowance
+    /// Returns the restriction for local clients, for which this member may defer to the leader.
+    pub(crate) fn local_restriction(&self) -> Restriction {
+        let (access, shortage) = self.restriction();
+        let defers = self.defers_to_leader && !self.quota.rejects_puts() && access < WriteAccess::Reclamation;
+        (if defers { WriteAccess::Everything } else { access }, shortage)
     }
 
-    /// Sets whether a limit is reached. Returns true if that changed.
-    pub fn set_reached(&self, limit: ResourceLimit, is_reached: bool) -> bool {
-        set_bit(&self.reached, limit.bit(), is_reached)
-    }
-
-    /// Sets the margin of `limit`, or of disk space if `limit` is `None`.
-    pub(crate) fn set_margin(&self, limit: Option<ResourceLimit>, margin: ResourcePressure) {
-        let bit = limit.map_or(DISK_BIT, ResourceLimit::bit);
-        set_bit(&self.narrow, bit, margin != ResourcePressure::Wide);
-        set_bit(&self.spent, bit, margin == ResourcePressure::Spent);
-    }
-
-    /// Sets whether any prefix has high priority.
-    pub(crate) fn set_has_reserve(&self, has_reserve: bool) {
-        self.has_reserve.store(has_reserve, Ordering::Relaxed);
-    }
-
-    pub(crate) fn has_reserve(&self) -> bool {
-        self.has_reserve.load(Ordering::Relaxed)
-    }
-
-    /// Sets whether this member forwards its clients' commands despite its own lack of space or memory. A follower
-    /// receives all entries anyway, so while a majority has capacity, rejecting its own clients would save nothing.
-    pub(crate) fn set_defers_to_leader(&self, defers: bool) {
-        self.defers_to_leader.store(defers, Ordering::Relaxed);
-    }
-
-    pub(crate) fn set_checkpoint_failure(&self, failure: CheckpointFailure) {
-        self.checkpoint_failure.store(failure as u8, Ordering::Relaxed);
-    }
-
-    pub(crate) fn checkpoint_failure(&self) -> CheckpointFailure {
-        use CheckpointFailure::{Local, None, Quorum};
-        [None, Local, Quorum][usize::from(self.checkpoint_failure.load(Ordering::Relaxed))]
-    }
-
-    pub(crate) fn do_checkpoints_fail(&self) -> bool {
-        self.checkpoint_failure() != CheckpointFailure::None
-    }
-
-    /// Returns true if `limit` has been reached.
-    pub fn is_reached(&self, limit: ResourceLimit) -> bool {
-        self.reached.load(Ordering::Relaxed) & limit.bit() != 0
-    }
-
-    /// Returns true while puts are rejected.
-    pub fn rejects_puts(&self) -> bool {
-        self.is_disk_low() || self.reached.load(Ordering::Relaxed) != 0
-    }
-
-    /// Returns true while puts are rejected because disk space is low.
-    pub fn is_disk_low(&self) -> bool {
-        self.disk_space.load(Ordering::Relaxed) >= DiskSpace::Low as u8
-    }
-
-    pub(crate) fn rejects_all_writes(&self) -> bool {
-        self.disk_space.load(Ordering::Relaxed) >= DiskSpace::Exhausted as u8
-    }
-
-    /// Returns the commands allowed by this member's own resource usage.
     pub(crate) fn access(&self) -> WriteAccess {
-        if self.rejects_all_writes() {
-            WriteAccess::Nothing
-        } else if self.rejects_puts() {
-            match self.spent.load(Ordering::Relaxed) {
-                0 => WriteAccess::Reserve,
-                _ => WriteAccess::NoData,
-            }
-        } else if self.narrow.load(Ordering::Relaxed) != 0 {
-            WriteAccess::NoLowPriority
-        } else {
-            WriteAccess::Everything
-        }
-    }
-
-    /// Returns the commands allowed for local clients, for which this member may defer to the leader.
-    pub(crate) fn local_access(&self) -> WriteAccess {
-        let access = self.access();
-        let defers = self.defers_to_leader.load(Ordering::Relaxed) && !self.is_reached(ResourceLimit::Quota);
-        if defers && access != WriteAccess::Nothing {
-            return WriteAccess::Everything;
-        }
-        access
+        self.restriction().0
     }
 
     /// Returns true while the remaining space is kept for high-priority writes.
     pub(crate) fn guards_reserve(&self) -> bool {
-        self.has_reserve() && self.local_access() >= WriteAccess::Reserve
-    }
-
-    /// Returns true if lease grants may use the reserve. They may not while memory is low, as leases stay in memory.
-    pub(crate) fn admits_lease_grants(&self) -> bool {
-        self.has_reserve() && !self.is_reached(ResourceLimit::Memory)
+        self.has_reserve && self.local_restriction().0.rejects_puts()
     }
 }
 
-/// Sets or clears a bit. Returns true if it changed.
-fn set_bit(bits: &AtomicU8, bit: u8, is_set: bool) -> bool {
-    let before = if is_set {
-        bits.fetch_or(bit, Ordering::Relaxed)
-    } else {
-        bits.fetch_and(!bit, Ordering::Relaxed)
-    };
-    (before & bit != 0) != is_set
+/// The admission state, and what has been written under it.
+#[derive(Debug, Default)]
+pub(crate) struct WriteGate {
+    state: RwLock<AdmissionState>,
+    /// The part of [`DiskPlan::allowance_bytes`] that is used.
+    charged_bytes: AtomicU64,
+    pacer: Mutex<WritePacer>,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::admission::Admission;
-    use almadia_command::{Command, Compact, DeleteRange, Kind, Operation, OperationKind, Put, Txn};
-    use almadia_store::Store;
+impl WriteGate {
+    pub(crate) fn state(&self) -> AdmissionState {
+        *self.state.read().expect(NO_PANIC)
+    }
 
-    /// Matches etcd's NOSPACE rule: only puts and transactions that contain a put are rejected.
-    #[test]
-    fn closed_gate_rejects_only_commands_that_store_data() {
-        let put = || Operation {
-            kind: Some(OperationKind::Put(Put::default())),
-        };
-        let nested = Operation {
-            kind: Some(OperationKind::Txn(Txn {
-                failure: vec![put()],
-                ..Txn::default()
-            })),
-        };
-        let cases: [(Kind, bool); 5] = [
-            (Kind::Put(Put::default()), false),
-            (
-                Kind::Txn(Txn {
-                    success: vec![nested],
-                    ..Txn::default()
-                }),
-                false,
-            ),
-            (Kind::Txn(Txn::default()), true),
-            (Kind::DeleteRange(DeleteRange::default()), true),
-            (Kind::Compact(Compact::default()), true),
-        ];
-        let (admission, view) = (Admission::default(), Store::empty().publish());
-        let (gate, admits) = (admission.gate(), |command: &Command| {
-            admission.admit(command, &view).is_ok()
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut AdmissionState) -> T) -> T {
+        change(&mut self.state.write().expect(NO_PANIC))
+    }
+
+    /// Begins the allowance of a newly published disk plan.
+    pub(crate) fn renew_allowance(&self) {
+        self.charged_bytes.store(0, Ordering::Relaxed);
+    }
+
+    /// Charges a command that stores data to the plan's allowance. Returns false if the command does not fit.
+    pub(crate) fn charge(&self, plan: &DiskPlan, entry_bytes: u64, copied_bytes: u64) -> bool {
+        let bytes = copied_bytes.saturating_add(ENTRY_FACTOR * entry_bytes);
+        plan.allowance_bytes.is_none_or(|max| {
+            let add = |charged: u64| charged.checked_add(bytes).filter(|sum| *sum <= max);
+            self.charged_bytes
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+                .is_ok()
+        })
+    }
+
+    /// Charges a batch to the write rate. Returns the time before which the caller must send no other, if any.
+    pub(crate) fn pace(&self, batch: BatchSize, consensus: &Consensus) -> Option<Instant> {
+        let view = consensus.view();
+        let backlog = (view.backlog_bytes(), view.backlog_bytes_max());
+        let rate = WriteRate::new(self.state().log_bytes_per_second, backlog, || {
+            consensus.checkpoint_duration()
         });
-        for (kind, admitted) in cases {
-            let command = Command::from(kind);
-            gate.set(DiskSpace::Sufficient);
-            assert!(admits(&command));
-            gate.set(DiskSpace::Low);
-            assert_eq!(admits(&command), admitted, "{command:?}");
-            gate.set(DiskSpace::Exhausted);
-            assert_eq!(
-                admits(&command),
-                matches!(command.kind, Some(Kind::Compact(_))),
-                "{command:?}"
-            );
-            gate.set(DiskSpace::Sufficient);
-            for limit in [ResourceLimit::Memory, ResourceLimit::Quota] {
-                assert!(gate.set_reached(limit, true) && !gate.set_reached(limit, true));
-                assert_eq!(admits(&command), admitted, "{command:?}");
-                assert!(gate.rejects_puts() && !gate.is_disk_low());
-                assert!(gate.set_reached(limit, false) && !gate.rejects_puts());
-            }
-        }
-    }
-
-    #[test]
-    fn limits_are_independent() {
-        let gate = SpaceGate::default();
-        gate.set_reached(ResourceLimit::Memory, true);
-        gate.set_reached(ResourceLimit::Quota, true);
-        gate.set_reached(ResourceLimit::Memory, false);
-        assert!(
-            gate.rejects_puts()
-                && gate.is_reached(ResourceLimit::Quota)
-                && !gate.is_reached(ResourceLimit::Memory)
-        );
-        gate.set(DiskSpace::Low);
-        gate.set_reached(ResourceLimit::Quota, false);
-        assert!(gate.rejects_puts());
+        let time = rate.time_for(batch)?;
+        Some(self.pacer.lock().expect(NO_PANIC).add(time, Instant::now()))
     }
 }

@@ -8,7 +8,7 @@ mod peer_log;
 mod problem_log;
 mod version_log;
 
-use crate::gate::{CheckpointFailure, ResourceLimit};
+use crate::gate::{CheckpointFailure, WriteAccess};
 use crate::leader::{LeaderRequestKind, LeaderResponseKind};
 use crate::member::Member;
 use almadia_command::MemberId;
@@ -67,13 +67,14 @@ impl Member {
     }
 
     fn resources(&self) -> Resources {
-        let (gate, mut resources) = (self.inner.storage.gate(), Resources::default());
+        let (state, mut resources) = (self.admission_state(), Resources::default());
         let sizes = self.inner.storage.sizes();
-        resources.data_volume_full = gate.is_disk_low() && sizes.free_bytes.get() < FULL_FREE_BYTES;
-        resources.low_on_space = gate.is_disk_low();
+        resources.data_volume_full = state.disk.is_low() && sizes.free_bytes.get() < FULL_FREE_BYTES;
+        resources.low_on_space = state.disk.is_low();
         let is_wal_tightest = sizes.wal_free_bytes.get() <= sizes.free_bytes.get();
-        resources.out_of_space = gate.rejects_all_writes() && is_wal_tightest || self.log_waits_for_room();
-        resources.low_on_memory = gate.is_reached(ResourceLimit::Memory);
+        resources.out_of_space =
+            state.disk.access == WriteAccess::Reclamation && is_wal_tightest || self.log_waits_for_room();
+        resources.low_on_memory = state.memory.rejects_puts();
         resources.declines_leadership = self.is_stopping() || self.is_surplus() || self.is_fenced();
         resources
     }
@@ -131,12 +132,14 @@ pub(crate) async fn monitor(member: Member) {
             health.problem,
             Some(HealthProblem::LowOnSpace | HealthProblem::LowOnMemory | HealthProblem::DataVolumeFull)
         ) && consensus.apply_wait().is_zero();
-        let gate = member.inner.storage.gate();
-        gate.set_defers_to_leader(is_follower && is_alone_in_shortage);
-        gate.set_checkpoint_failure(match consensus.has_checkpoint_failed() {
-            _ if consensus.needs_backlogged_voter() => CheckpointFailure::Quorum,
-            true if health.cannot_write => CheckpointFailure::Local,
-            _ => CheckpointFailure::None,
+        let checkpoint_failure = match consensus.has_checkpoint_failed() {
+            _ if consensus.needs_backlogged_voter() => Some(CheckpointFailure::Quorum),
+            true if health.cannot_write => Some(CheckpointFailure::Local),
+            _ => None,
+        };
+        member.inner.proposals.admission().gate().update(|state| {
+            state.defers_to_leader = is_follower && is_alone_in_shortage;
+            state.checkpoint_failure = checkpoint_failure;
         });
         problems.observe(&health);
         clocks.observe(consensus.clock());

@@ -10,7 +10,6 @@ pub mod backup;
 pub mod bootstrap;
 mod corruption_check;
 mod database_size;
-mod disk_allowance;
 pub mod event_log;
 pub mod fair_queue;
 mod forward;
@@ -30,18 +29,18 @@ pub mod name_pattern;
 pub mod node;
 mod overlap;
 pub mod overview;
+mod propose;
 mod proposer;
 mod reads;
 mod released;
+mod request_error;
 mod retained_history;
 mod start;
-mod stats;
 mod storage;
 mod versions;
 mod waiters;
 mod witness;
 
-pub use admission::SubmitError;
 pub use almadia_consensus::{BackgroundJob, BackgroundScheduler, Urgency};
 pub use almadia_consensus::{ClusterClock, ClusterVersionStatus, WallClock};
 pub use almadia_consensus::{ClusterMember, Health, HealthProblem, LeaderState, MemberInfo, Role, Settings};
@@ -52,17 +51,22 @@ pub use fair_queue::ClientId;
 pub use leader::LeaderRequestError;
 pub use leases::TimeLeft;
 pub use limits::{Limits, MemoryBudget};
-pub use member::{AppliedCommand, COMMAND_BYTES_MAX, Member, ProposeError, ReadError, Status};
+pub use member::{AppliedCommand, COMMAND_BYTES_MAX, Member, ReadError, Status};
 pub use membership::{ChangeResult, ChangeRules, MemberChangeError, MembershipRefusal, MoveLeaderError};
 pub use metrics::{RequestMetrics, Stages};
+pub use released::proposals::{ProposeError, SubmitError};
+pub use released::stats::{Files, MemberStats};
 #[doc(hidden)]
 pub use released::*;
 pub use start::MemberOptions;
-pub use stats::{Files, MemberStats};
 
 /// Items for Almadia's own crates, without a compatibility promise.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::access::leader_check::is_administrator;
+    pub use crate::membership::change_client::{MembershipChange, change_membership};
+    pub use crate::propose::propose;
+    pub use crate::request_error::{RequestError, Shortage};
     pub use almadia_disk::Space;
     pub use almadia_disk::internal::VolumePlan;
 }

@@ -3,7 +3,7 @@
 //! At a limit, the write gate rejects commands that store data until deletions and compaction free enough space. The
 //! caller supplies the measurements. Limits apply only to new proposals, never to entries already in the log.
 
-use crate::gate::{ResourceLimit, ResourcePressure, SpaceGate};
+use crate::gate::{AdmissionState, WriteAccess};
 
 /// Memory usage, in percent, at which puts are rejected. The rest is for in-flight requests, reads and a checkpoint.
 const MEMORY_PERCENT: u64 = 85;
@@ -34,12 +34,23 @@ pub struct MemoryBudget {
     pub used: Box<dyn Fn() -> Option<u64> + Send + Sync>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ResourceLimit {
+    Memory,
+    Quota,
+}
+
 impl Limits {
-    /// Updates the gate from current usage. `index` is the key index's size and budget. True if no limit is near.
-    pub(crate) fn check(&self, gate: &SpaceGate, live_bytes: u64, index: Option<(u64, u64)>) -> bool {
+    /// Updates `state` from current usage. `index` is the key index's size and budget. True if no limit is near.
+    pub(crate) fn check(
+        &self,
+        state: &mut AdmissionState,
+        live_bytes: u64,
+        index: Option<(u64, u64)>,
+    ) -> bool {
         let quota = self
             .live_bytes_max
-            .map(|max| (ResourceLimit::Quota, live_bytes, max));
+            .map(|max| (ResourceLimit::Quota, &mut state.quota, live_bytes, max));
         let process = self
             .memory
             .as_ref()
@@ -48,13 +59,19 @@ impl Limits {
             .into_iter()
             .chain(index)
             .max_by_key(|(used, max)| used.saturating_mul(1000) / (*max).max(1));
-        let memory = fullest.map(|(used, max)| (ResourceLimit::Memory, used, max / 100 * MEMORY_PERCENT));
+        let memory = fullest.map(|(used, max)| {
+            (
+                ResourceLimit::Memory,
+                &mut state.memory,
+                used,
+                max / 100 * MEMORY_PERCENT,
+            )
+        });
         let mut has_margin = true;
-        for (limit, used, max) in quota.into_iter().chain(memory) {
-            let was_reached = gate.is_reached(limit);
+        for (limit, access, used, max) in quota.into_iter().chain(memory) {
+            let was_reached = access.rejects_puts();
             let is_reached = is_reached(used, max, was_reached);
-            gate.set_margin(Some(limit), margin(limit, used, max));
-            gate.set_reached(limit, is_reached);
+            *access = access_at(limit, is_reached, used, max);
             if is_reached != was_reached {
                 log_change(limit, is_reached, fullest == index, used, max);
             }
@@ -65,13 +82,13 @@ impl Limits {
 }
 
 /// Classifies `used` relative to the limit `max`. The quota counts live data, so overwrites never exhaust its reserve.
-fn margin(limit: ResourceLimit, used: u64, max: u64) -> ResourcePressure {
-    if limit == ResourceLimit::Memory && used >= max / MEMORY_PERCENT * RESERVE_MEMORY_PERCENT {
-        ResourcePressure::Spent
-    } else if used >= max / 100 * LOW_PRIORITY_PERCENT {
-        ResourcePressure::Narrow
-    } else {
-        ResourcePressure::Wide
+fn access_at(limit: ResourceLimit, is_reached: bool, used: u64, max: u64) -> WriteAccess {
+    let is_spent = limit == ResourceLimit::Memory && used >= max / MEMORY_PERCENT * RESERVE_MEMORY_PERCENT;
+    match is_reached {
+        true if is_spent => WriteAccess::NoData,
+        true => WriteAccess::Reserve,
+        false if used >= max / 100 * LOW_PRIORITY_PERCENT => WriteAccess::NoLowPriority,
+        false => WriteAccess::Everything,
     }
 }
 
@@ -143,23 +160,20 @@ mod tests {
                 used: Box::new(move || Some(seen.load(Ordering::Relaxed))),
             }),
         };
-        let gate = SpaceGate::default();
-        assert!(limits.check(&gate, 699, None) && !gate.rejects_puts());
-        assert!(!limits.check(&gate, 701, None) && !gate.rejects_puts());
-        assert!(!limits.check(&gate, 1000, None) && gate.is_reached(ResourceLimit::Quota));
+        let mut state = AdmissionState::default();
+        assert!(limits.check(&mut state, 699, None) && !state.access().rejects_puts());
+        assert!(!limits.check(&mut state, 701, None) && !state.access().rejects_puts());
+        assert!(!limits.check(&mut state, 1000, None) && state.quota.rejects_puts());
         used.store(8500, Ordering::Relaxed);
-        limits.check(&gate, 0, None);
-        assert!(gate.is_reached(ResourceLimit::Memory) && !gate.is_reached(ResourceLimit::Quota));
+        limits.check(&mut state, 0, None);
+        assert!(state.memory.rejects_puts() && !state.quota.rejects_puts());
         used.store(7000, Ordering::Relaxed);
-        limits.check(&gate, 0, None);
-        assert!(!gate.rejects_puts());
-        limits.check(&gate, 0, Some((850, 1000)));
-        assert!(
-            gate.is_reached(ResourceLimit::Memory),
-            "the index fills its budget"
-        );
-        limits.check(&gate, 0, Some((850, 2000)));
-        assert!(!gate.rejects_puts(), "the budget was raised");
-        assert!(Limits::default().check(&gate, u64::MAX, None) && !gate.rejects_puts());
+        limits.check(&mut state, 0, None);
+        assert!(!state.access().rejects_puts());
+        limits.check(&mut state, 0, Some((850, 1000)));
+        assert!(state.memory.rejects_puts(), "the index fills its budget");
+        limits.check(&mut state, 0, Some((850, 2000)));
+        assert!(!state.access().rejects_puts(), "the budget was raised");
+        assert!(Limits::default().check(&mut state, u64::MAX, None) && !state.access().rejects_puts());
     }
 }

@@ -5,30 +5,25 @@
 mod purge;
 mod reclaim;
 mod repair;
-mod reserve;
 mod retention;
 mod space;
 mod spares;
 
 pub(crate) use repair::{RepairRecords, send_records};
 
-use crate::gate::{DiskSpace, SpaceGate, WriteAccess};
+use crate::gate::{DiskPlan, WriteGate};
 use crate::limits::Limits;
 use crate::waiters::ProposalWaiters;
-use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Revision};
 use almadia_consensus::{BackgroundJob, Consensus, ConsensusStopped, PeerNetwork, StorageHandle};
 use almadia_disk::Disk;
 use almadia_metrics::{Gauge, metrics};
+use almadia_store::View;
 use almadia_store::disk::{DiskStore, ScrubResult};
-use almadia_store::{View, ViewAges};
 use almadia_wal::{Wal, WalError};
-use reserve::{DiskReading, DiskReserve, PrefixUsageLog};
 use retention::LogRetention;
-use space::{SpaceRequirement, Volumes, volume_share};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -52,12 +47,6 @@ const SCRUB_INTERVAL: Duration = Duration::from_secs(60);
 /// Polling interval for free disk space, unless space is ample.
 const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Limits the headroom for rewriting a segment to 1/N of the volume. Earlier releases wrote larger segments.
-const REWRITE_VOLUME_SHARE: u64 = 8;
-
-/// Free space is ample above this multiple of the headroom. Clients cannot write that much between two slow checks.
-const AMPLE_SPACE_FACTOR: u64 = 16;
-
 metrics! {
     /// File, volume and memory sizes as of the last maintenance pass.
     #[derive(Clone, Debug)]
@@ -66,8 +55,6 @@ metrics! {
             => "almadia_data_files_bytes", "Size in bytes of the store's segment files and manifest, excluding the WAL (see almadia_wal_bytes).";
         /// Bytes that a defragmentation would free.
         pub reclaimable_bytes: Gauge;
-        /// Bytes that can be written before puts are rejected.
-        pub writable_bytes: Gauge;
         /// Free space that is kept for the tombstones of all keys.
         pub deletion_bytes: Gauge;
         /// Defragmentations in progress.
@@ -129,7 +116,7 @@ pub struct Maintenance {
     /// The disk whose free space is monitored.
     pub disk: Arc<dyn Disk>,
     /// The write gate that this task controls.
-    pub gate: SpaceGate,
+    pub(crate) gate: Arc<WriteGate>,
     /// The memory and quota limits.
     pub limits: Limits,
     /// [`CHECKPOINT_BYTES`], or less in a simulation.
@@ -143,7 +130,7 @@ pub struct Maintenance {
 impl Maintenance {
     /// Runs maintenance until consensus stops.
     pub async fn run(self) {
-        let files = DiskState::default();
+        let files = SharedFiles::default();
         tokio::select! {
             biased;
             () = self.work(&files) => {}
@@ -154,23 +141,27 @@ impl Maintenance {
         }
     }
 
-    async fn work(&self, files: &DiskState) {
+    async fn work(&self, files: &SharedFiles) {
         let mut ticks = self.consensus.ticks(TICK);
         let mut checkpoint = self.checkpoint_request();
         let mut scrubbed = Instant::now();
         let mut retention = LogRetention::new(self.checkpoint_bytes);
+        let mut fill_failed = false;
         loop {
-            tokio::select! {
+            fill_failed = tokio::select! {
                 biased;
-                _ = ticks.tick() => {}
-                () = files.gate_closed.notified() => {}
-                () = self.fill_spares(files) => {}
-            }
+                _ = ticks.tick() => false,
+                () = files.gate_closed.notified() => false,
+                () = self.fill_spares(files), if !fill_failed => true,
+            };
             if scrubbed.elapsed() >= SCRUB_INTERVAL {
                 scrubbed = Instant::now();
                 self.scrub().await;
             }
-            if let Err(error) = self.tick(&mut checkpoint, &mut retention, files).await {
+            if let Err(error) = self
+                .tick(&mut checkpoint, &mut retention, files, fill_failed)
+                .await
+            {
                 tracing::debug!(%error, "background maintenance stopped");
                 return;
             }
@@ -181,13 +172,14 @@ impl Maintenance {
         &self,
         checkpoint: &mut CheckpointRequest,
         retention: &mut LogRetention,
-        files: &DiskState,
+        files: &SharedFiles,
+        fill_failed: bool,
     ) -> Result<(), ConsensusStopped> {
         self.waiters.sweep();
         // Spare files come first: a checkpoint that takes the last free space would leave the log without them.
-        self.prepare_files(files).await?;
+        self.prepare_files(files, fill_failed).await?;
 
-        let log_is_short = files.log_is_short.load(Ordering::Relaxed) || self.wal.waits_for_room();
+        let log_is_short = self.disk_plan().log_is_short || self.wal.waits_for_room();
         if self.checkpoint_is_due(checkpoint, log_is_short) {
             *checkpoint = CheckpointRequest {
                 is_attempt: true,
@@ -196,10 +188,10 @@ impl Maintenance {
             self.consensus.checkpoint().await?;
         }
         self.purge(checkpoint.index, retention, log_is_short).await?;
-        if self.gate.is_disk_low() {
+        if self.disk_plan().is_low() {
             // Writes wait for the purged files, which can be reused once the purge is synced.
             self.consensus.next_tick(FAST_CHECK_INTERVAL).await;
-            self.prepare_files(files).await?;
+            self.prepare_files(files, fill_failed).await?;
         }
         Ok(())
     }
@@ -215,7 +207,7 @@ impl Maintenance {
     }
 
     fn checkpoint_is_due(&self, last: &CheckpointRequest, log_is_short: bool) -> bool {
-        let progress = self.consensus.progress();
+        let (progress, plan) = (self.consensus.progress(), self.disk_plan());
         if progress.applied <= progress.checkpoint {
             return false;
         }
@@ -233,7 +225,7 @@ impl Maintenance {
             .bytes
             .saturating_sub(last.bytes)
             .max(unsaved_bytes);
-        let holds_headroom = self.gate.is_disk_low() && demand.unsaved_tombstone_bytes > 0;
+        let holds_headroom = plan.is_low() && demand.unsaved_tombstone_bytes > 0;
         // A checkpoint that cannot fit would only make the member unready sooner.
         let frees_log =
             log_is_short && (self.sizes.free_bytes.get() > unsaved_bytes || self.wal.spares_ready() == 0);
@@ -243,14 +235,14 @@ impl Maintenance {
             CHECKPOINT_AGE
         };
         // While space is short, the log must not outgrow its spare files: only a checkpoint frees its space.
-        let bytes_max = if self.gate.is_disk_low() {
+        let bytes_max = if plan.is_low() {
             self.wal.next_spare_bytes()
         } else {
-            let volume = Volumes::read(&*self.disk).map_or(u64::MAX, Volumes::smallest_bytes);
-            checkpoint_bytes(self.checkpoint_bytes, self.own, last.index).min(volume / 16)
+            let planned = plan.checkpoint_interval_bytes_max.unwrap_or(u64::MAX);
+            checkpoint_bytes(self.checkpoint_bytes, self.own, last.index).min(planned)
         };
         // Garbage collection sees a compaction only up to the checkpointed revision, and a checkpoint that failed may fit now.
-        let frees_space = self.gate.is_disk_low() && self.consensus.view().compacted() > last.compacted;
+        let frees_space = plan.is_low() && self.consensus.view().compacted() > last.compacted;
         last.at.elapsed() >= age_max || bytes >= bytes_max || frees_space
     }
 
@@ -277,10 +269,16 @@ impl Maintenance {
         }
     }
 
-    async fn prepare_files(&self, files: &DiskState) -> Result<(), ConsensusStopped> {
+    /// Returns the latest disk plan.
+    fn disk_plan(&self) -> DiskPlan {
+        self.gate.state().disk
+    }
+
+    /// After `fill_failed`, all spare files are prepared at once, which also reports the error.
+    async fn prepare_files(&self, files: &SharedFiles, fill_failed: bool) -> Result<(), ConsensusStopped> {
         let (wal, sizes) = (self.wal.clone(), self.sizes.clone());
-        let headroom_bytes = files.headroom_bytes.load(Ordering::Relaxed);
-        let is_paced = files.paces_spares();
+        let headroom_bytes = self.disk_plan().store_headroom_bytes;
+        let is_paced = !fill_failed && self.paces_spares(files);
         let now_ms = self.consensus.clock().now_ms().unwrap_or(0);
         let work = move |keeper: &mut DiskStore, view: &View| {
             keeper.set_headroom_bytes(headroom_bytes);
@@ -291,229 +289,47 @@ impl Maintenance {
                 wal.prepare_spares()
             };
             sizes.measure_files(keeper, view);
-            (
-                spares.err(),
-                keeper.rewrite_bytes_max() + 2 * keeper.manifest_bytes(),
-                keeper.reserve_bytes(),
-            )
+            let report = FileReport {
+                rewrite_bytes: keeper.rewrite_bytes_max() + 2 * keeper.manifest_bytes(),
+                reserve_file_bytes: keeper.reserve_bytes(),
+                spares_fail: spares.is_err(),
+            };
+            (spares.err(), report)
         };
-        let (spares, rewrite_bytes, reserve_bytes) = self.on_keeper(work).await?;
-        files.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
-        files.rewrite_bytes.store(rewrite_bytes, Ordering::Relaxed);
-        if matches!(spares, Some(WalError::Closed)) {
+        let (error, report) = self.on_keeper(work).await?;
+        if matches!(error, Some(WalError::Closed)) {
             // The member is stopping, which says nothing about its disk.
             return Ok(());
         }
-        let is_new = set_flag(&files.spares_fail, spares.is_some());
-        if let Some(error) = spares.filter(|_| is_new) {
+        let previous = std::mem::replace(&mut *files.report(), report);
+        if let Some(error) = error.filter(|_| !previous.spares_fail) {
             tracing::warn!(%error, "failed to preallocate WAL files; rejecting writes until a retry succeeds. Check the free \
              space on the volume of the WAL");
         }
-
         Ok(())
     }
-
-    /// Polls free disk space independently of slow maintenance work. Each check is one cheap system call.
-    ///
-    /// Commands admitted before the gate closes are still written: at most a full proposal queue, and in practice those
-    /// that arrive between two checks. They use the current segment, the preallocated spare files (2 or more), and
-    /// files that the WAL writer creates within the headroom. A follower must store everything that the leader accepts,
-    /// and the leader's disk may be larger, so the follower's WAL blocks once these files are full.
-    async fn watch(&self, files: &DiskState) {
-        let quota = self.limits.live_bytes_max.unwrap_or(0);
-        self.sizes.quota_bytes.set(quota);
-        let (mut reserve, mut consumers) = (DiskReserve::default(), PrefixUsageLog::default());
-        let (mut views, started_at) = (ViewAges::default(), Instant::now());
-        loop {
-            let view_age = views.sample(&self.consensus.view(), started_at.elapsed());
-            self.sizes.oldest_view_age_s.set(view_age.as_secs());
-            self.gate
-                .set_has_reserve(self.consensus.view().quotas().has_high_priority());
-            let has_margin = self.check_limits();
-            let pause = match Volumes::read(&*self.disk) {
-                Ok(volumes) => {
-                    set_flag(&files.space_unknown, false);
-                    self.sizes.free_bytes.set(volumes.data.free_bytes);
-                    self.sizes.total_bytes.set(volumes.data.total_bytes);
-                    self.sizes.wal_free_bytes.set(volumes.wal.free_bytes);
-                    self.sizes.wal_total_bytes.set(volumes.wal.total_bytes);
-                    // The retained history is removed before its space is needed.
-                    let volumes = volumes.with_reclaimed(self.consensus.view().retained_usage().bytes);
-                    self.check_space(volumes, files, &mut reserve)
-                }
-                Err(error) => {
-                    self.gate.allowance().renew(u64::MAX, u64::MAX);
-                    self.wal.leave_free(0);
-                    if set_flag(&files.space_unknown, true) {
-                        tracing::warn!(%error, "failed to read the free space of the data volume; low disk space will not be detected");
-                    }
-                    TICK
-                }
-            };
-            self.check_wal(files);
-            if self.gate.access() != WriteAccess::Everything {
-                consumers.report(&self.consensus.view(), self.gate.rejects_puts());
-            }
-            self.consensus
-                .next_tick(if has_margin { pause } else { FAST_CHECK_INTERVAL })
-                .await;
-        }
-    }
-
-    /// Updates the gate from memory and quota usage. Returns true if no limit is near.
-    fn check_limits(&self) -> bool {
-        let view = self.consensus.view();
-        let budget = view
-            .paging()
-            .map(|paging| paging.budget_bytes())
-            .filter(|bytes| *bytes < u64::MAX);
-        let process = self.limits.memory.as_ref().map(|memory| memory.bytes_max);
-        self.sizes.memory_bytes_max.set(budget.or(process).unwrap_or(0));
-        let index = budget.map(|budget| (view.memory().index_bytes, budget));
-        self.limits.check(&self.gate, view.sizes().live_bytes, index)
-    }
-
-    /// Alerts the operator if the WAL has no space for its next file, because the member then acknowledges nothing.
-    fn check_wal(&self, files: &DiskState) {
-        let waits = self.wal.waits_for_room();
-        if set_flag(&files.log_waits, waits) {
-            if waits {
-                tracing::error!(
-                    "disk is full: WAL writes are paused and this member cannot acknowledge entries. Free \
-                     up space or enlarge the volume of the WAL"
-                );
-            } else {
-                tracing::info!("WAL writes resumed: disk space is available again");
-            }
-        }
-    }
-
-    fn space_requirement(&self, volumes: Volumes, files: &DiskState) -> SpaceRequirement {
-        let demand = self.consensus.view().disk_demand();
-        let rewrite_bytes = files
-            .rewrite_bytes
-            .load(Ordering::Relaxed)
-            .min(volumes.data.total_bytes / REWRITE_VOLUME_SHARE);
-        SpaceRequirement {
-            spare_bytes: self.wal.next_spare_bytes(),
-            checkpoint_bytes: demand.unsaved_put_bytes + rewrite_bytes,
-            deletion_bytes: demand.deletion_bytes * u64::from(!Mutant::TombstonesDoNotFit.is_planted()),
-            spares_ready: self.wal.spares_ready(),
-            spares_fail: files.spares_fail.load(Ordering::Relaxed),
-            has_reserve: self.gate.has_reserve(),
-        }
-    }
-
-    /// Tells admission, the WAL, purges and garbage collection how much space must stay free.
-    fn share_requirement(&self, need: SpaceRequirement, volumes: Volumes, files: &DiskState) {
-        let (free_bytes, kept_bytes) = (
-            volumes.data.free_bytes,
-            need.checkpoint_bytes + need.deletion_bytes,
-        );
-        let available_bytes = free_bytes.saturating_add(files.reserve_bytes.load(Ordering::Relaxed));
-        self.gate
-            .allowance()
-            .renew(free_bytes.saturating_sub(kept_bytes), available_bytes);
-        if volumes.is_shared {
-            self.wal.leave_free(kept_bytes);
-        }
-        let wal_bytes_min = if volumes.is_shared {
-            need.spare_bytes
-        } else {
-            need.of_wal().reopening_bytes(volumes.wal)
-        };
-        set_flag(
-            &files.log_is_short,
-            need.spares_fail || volumes.wal.free_bytes < wal_bytes_min,
-        );
-        files
-            .headroom_bytes
-            .store(need.reopening_bytes(volumes.data), Ordering::Relaxed);
-        self.sizes.deletion_bytes.set(need.deletion_bytes);
-    }
-
-    /// Updates the gate from the free disk space. Returns the time until the next check.
-    fn check_space(&self, volumes: Volumes, files: &DiskState, reserve: &mut DiskReserve) -> Duration {
-        let written = self.wal.counters().bytes;
-        let data_need = self.space_requirement(volumes, files);
-        self.share_requirement(data_need, volumes, files);
-        let (volume, space, need) = data_need.tightest(volumes);
-        let level = need
-            .level(space, self.gate.is_disk_low())
-            .min(need.worst_level(volumes.wal));
-        let margin = reserve.margin(DiskReading {
-            level,
-            free_bytes: space.free_bytes.saturating_sub(need.deletion_bytes),
-            headroom_bytes: need.working_bytes(space),
-            low_priority_bytes: need.headroom(space) - need.deletion_bytes + volume_share(space),
-            spare_bytes: need.spare_bytes,
-            written_bytes: written,
-        });
-        self.gate.set_margin(None, margin);
-        if self.gate.set(level) {
-            let free_mib = space.free_bytes / (1024 * 1024);
-            match level {
-                DiskSpace::Sufficient => {
-                    tracing::info!(free_mib, "disk space is available again; accepting puts")
-                }
-                DiskSpace::Low => {
-                    files.gate_closed.notify_one();
-                    tracing::error!(
-                        free_mib,
-                        volume,
-                        needed_mib = need.reopening_bytes(space).div_ceil(1024 * 1024),
-                        kept_for_deletions_mib = need.deletion_bytes / (1024 * 1024),
-                        "disk is nearly full. Puts are rejected until you delete keys and compact, free up space, or enlarge the volume"
-                    );
-                }
-                DiskSpace::Exhausted => {
-                    tracing::error!(
-                        free_mib,
-                        volume,
-                        "no disk space for the next WAL file. Writes are rejected until you delete a range and compact, free up \
-                         space, or enlarge the volume"
-                    );
-                }
-            }
-        }
-        let writable_bytes = match level {
-            DiskSpace::Sufficient => data_need.writable_bytes(volumes.data),
-            DiskSpace::Low | DiskSpace::Exhausted => 0,
-        };
-        self.sizes.writable_bytes.set(writable_bytes);
-        let has_margin =
-            level == DiskSpace::Sufficient && space.free_bytes / AMPLE_SPACE_FACTOR >= need.headroom(space);
-        set_flag(&files.has_ample_space, has_margin);
-        if has_margin { TICK } else { FAST_CHECK_INTERVAL }
-    }
 }
 
-/// State shared by [`Maintenance::work`] and [`Maintenance::watch`], including flags that deduplicate log messages.
+/// What [`Maintenance::work`] and [`Maintenance::watch`] tell each other.
 #[derive(Debug, Default)]
-struct DiskState {
-    /// The free space that garbage collection needs for one segment and its manifests.
-    rewrite_bytes: AtomicU64,
-    /// The size of the store's reserve file.
-    reserve_bytes: AtomicU64,
-    /// The free space on the data volume at which puts are accepted.
-    headroom_bytes: AtomicU64,
-    /// The log has little or no space to grow.
-    log_is_short: AtomicBool,
+struct SharedFiles {
+    report: Mutex<FileReport>,
     /// Starts the checkpoint and the purge that may reopen the gate.
     gate_closed: Notify,
-    /// The last attempt to prepare spare files failed.
-    spares_fail: AtomicBool,
-    /// See [`AMPLE_SPACE_FACTOR`].
-    has_ample_space: AtomicBool,
-    /// The log has no space for its next file.
-    log_waits: AtomicBool,
-    /// The disk does not report its free space.
-    space_unknown: AtomicBool,
 }
 
-/// Sets a flag. Returns true if it changed.
-fn set_flag(flag: &AtomicBool, value: bool) -> bool {
-    flag.swap(value, Ordering::Relaxed) != value
+impl SharedFiles {
+    fn report(&self) -> MutexGuard<'_, FileReport> {
+        self.report.lock().expect("only one task uses the report")
+    }
+}
+
+/// The part of the [`SpaceDemand`](crate::gate::SpaceDemand) that only the storage thread can measure.
+#[derive(Clone, Copy, Debug, Default)]
+struct FileReport {
+    rewrite_bytes: u64,
+    reserve_file_bytes: u64,
+    spares_fail: bool,
 }
 
 /// Returns the log growth that triggers the next checkpoint: `bytes_max` minus up to 25% jitter. All members have the

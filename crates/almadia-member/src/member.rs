@@ -3,11 +3,10 @@
 //! All I/O and time go through the injected disk, network and clock. The handle is cheap to clone.
 
 use crate::access::auth_state::AuthState;
-use crate::admission::SubmitError;
 use crate::backup::Backup;
 use crate::corruption_check::Quarantine;
-use crate::fair_queue::ClientId;
 use crate::forward::service;
+use crate::gate::AdmissionState;
 use crate::leader::{LeaderRequest, LeaderRequestError, LeaderResponse};
 use crate::leases::LeaseClient;
 use crate::log_dump::LogPage;
@@ -16,10 +15,10 @@ use crate::overview::OverviewState;
 use crate::proposer::ProposalQueue;
 use crate::reads::ReadQueue;
 use crate::storage::MemberStorage;
-use almadia_command::{ClusterId, Command, Entry, Kind, LogIndex, MemberId, OperationKind, Term, Txn};
+use almadia_command::{ClusterId, LogIndex, MemberId, Term};
 use almadia_consensus::{BackgroundScheduler, ClusterMember, Consensus, FRAME_BYTES_MAX, Lane, Pipe};
 use almadia_identity::Phase;
-use almadia_store::{Outcome, Refusal, View, WatchHub};
+use almadia_store::{Outcome, View, WatchHub};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -69,34 +68,6 @@ pub struct AppliedCommand {
     pub index: LogIndex,
     /// The term of the command's entry.
     pub term: Term,
-}
-
-/// An error from proposing a command.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
-    /// Too many commands are queued. The command was not applied.
-    #[error("too many pending requests; retry later")]
-    Busy,
-    /// The proposal timed out. The command may or may not be applied.
-    #[error("request timed out; it may still be applied")]
-    TimedOut,
-    /// The member is stopping. The command was not proposed or applied.
-    #[error("the member is stopping")]
-    Stopped,
-    /// The disk is nearly full; the command was not applied.
-    #[error(
-        "request rejected: disk space, memory or the storage quota is exhausted; the member's log names which"
-    )]
-    NoSpace,
-    /// This member's state has diverged from its peers. The command was not applied.
-    #[error("this member is corrupt and is being repaired")]
-    Corrupt,
-    /// The command does not fit into a peer frame, and was not applied.
-    #[error("the request is larger than the maximum of {COMMAND_BYTES_MAX} bytes")]
-    TooLarge,
-    /// The command is nested too deeply to be decoded from the log, and was not applied.
-    #[error("the transaction exceeds the maximum nesting depth")]
-    Malformed,
 }
 
 /// Why a read could not be confirmed.
@@ -155,83 +126,9 @@ pub struct Status {
     pub members: Vec<ClusterMember>,
 }
 
-/// Maximum time for which an entry is held back for a pending deletion, below etcdctl's timeout. It is then proposed anyway.
-const DELETION_WAIT_MAX: Duration = Duration::from_secs(4);
-
-fn is_nested(txn: &Txn) -> bool {
-    let mut operations = txn.success.iter().chain(&txn.failure);
-    operations.any(|operation| matches!(operation.kind, Some(OperationKind::Txn(_))))
-}
-
 impl Member {
-    /// Proposes a command through the leader and waits for its outcome. Leader changes are transparent: the command is
-    /// applied at most once, and only a timeout leaves the outcome unknown.
-    ///
-    /// # Errors
-    /// [`ProposeError`].
-    pub async fn propose(&self, command: Command) -> Result<AppliedCommand, ProposeError> {
-        Ok(self.submit(command.into(), ClientId::default()).await?)
-    }
-
-    /// Like [`Member::propose`], for an entry with an author or a control command. Under overload, `client` gets its
-    /// fair share. The member sets the entry's time.
-    ///
-    /// # Errors
-    /// [`SubmitError`].
-    pub async fn submit(&self, entry: Entry, client: ClientId) -> Result<AppliedCommand, SubmitError> {
-        self.submit_within(entry, client, self.request_limit()).await
-    }
-
-    /// Like [`Member::submit`], with `timeout` in place of the request timeout.
-    ///
-    /// # Errors
-    /// [`SubmitError`].
-    pub async fn submit_within(
-        &self,
-        entry: Entry,
-        client: ClientId,
-        timeout: Duration,
-    ) -> Result<AppliedCommand, SubmitError> {
-        if self.inner.quarantine.is_active() {
-            return Err(ProposeError::Corrupt.into());
-        }
-        let (proposals, kind) = (&self.inner.proposals, &entry.command.kind);
-        let physical = matches!(kind, Some(Kind::Compact(compact)) if compact.physical);
-        let bytes = entry.encode_bytes();
-        // In the log, it would stop every follower at this entry.
-        if bytes.len() > COMMAND_BYTES_MAX {
-            return Err(ProposeError::TooLarge.into());
-        }
-        // A transaction that is nested so deeply that its bytes cannot be decoded must never enter the log.
-        if matches!(kind, Some(Kind::Txn(txn)) if is_nested(txn))
-            && Entry::decode_bytes(bytes.clone()).is_err()
-        {
-            return Err(ProposeError::Malformed.into());
-        }
-        if self.view().overlaps_pending_deletion(&entry) {
-            Box::pin(self.wait_for_deletion(&entry)).await;
-        }
-        let admission = proposals.admission();
-        let explain = |failure| admission.explain(failure, bytes.clone(), &self.view());
-        let class = admission.admit(&entry.command, &self.view()).map_err(explain)?;
-        drop(entry);
-        let mut applied = proposals
-            .try_propose(&bytes, client, class, timeout)
-            .await
-            .map_err(explain)?;
-        if matches!(applied.outcome.result, Err(Refusal::NoSpace)) {
-            admission.count_refusal(&self.view());
-        }
-        if let Ok(answer) = &mut applied.outcome.result {
-            // The command is applied, so an unreadable record must not look like a refusal.
-            self.view()
-                .load_answer(answer)
-                .map_err(|_| ProposeError::TimedOut)?;
-        }
-        if physical && applied.outcome.result.is_ok() {
-            self.compaction_done().await;
-        }
-        Ok(applied)
+    pub(crate) fn admission_state(&self) -> AdmissionState {
+        self.inner.proposals.admission().gate().state()
     }
 
     /// Counts a write that a quota rejected before it was submitted.
@@ -252,21 +149,6 @@ impl Member {
 
     pub(crate) fn consensus(&self) -> &Consensus {
         &self.inner.consensus
-    }
-
-    /// Holds back an entry that overlaps a pending deletion, because in the log all other writes would wait with it.
-    async fn wait_for_deletion(&self, entry: &Entry) {
-        let started_at = tokio::time::Instant::now();
-        while started_at.elapsed() < DELETION_WAIT_MAX && self.view().overlaps_pending_deletion(entry) {
-            tokio::time::sleep(DELETION_WAIT_MAX / 200).await;
-        }
-    }
-
-    async fn compaction_done(&self) {
-        let poll = Duration::from_millis(5);
-        while self.view().compaction_pending() && !self.inner.proposals.is_closed() {
-            tokio::time::sleep(poll).await;
-        }
     }
 
     /// Waits until [`Member::view`] reflects all writes that any member acknowledged before this call.
@@ -351,7 +233,7 @@ impl Member {
                 .load(Ordering::Relaxed)
                 .max(live_bytes),
             live_bytes,
-            no_space: inner.storage.gate().rejects_puts() || self.health().cannot_write,
+            no_space: self.admission_state().access().rejects_puts() || self.health().cannot_write,
             corrupt: inner.quarantine.is_active(),
             members,
         }

@@ -1,6 +1,5 @@
 //! Defines the request metrics, and exports all metrics of a member.
 
-use crate::gate::ResourceLimit;
 use crate::member::Member;
 use almadia_command::LogIndex;
 use almadia_consensus::IndexTimeline;
@@ -149,9 +148,9 @@ impl Member {
         writer.gauge("almadia_compaction_pending", "Whether a compaction is in progress (1 or 0).", view.compaction_pending());
         writer.gauge("almadia_deletion_pending", "Whether the work for each key of a large deletion is in progress (1 or 0). Size metrics lag behind until it ends.", view.deletion_pending());
         for (reason, is_closed) in [
-            ("disk", inner.storage.gate().is_disk_low()),
-            ("memory", inner.storage.gate().is_reached(ResourceLimit::Memory)),
-            ("quota", inner.storage.gate().is_reached(ResourceLimit::Quota)),
+            ("disk", self.admission_state().disk.is_low()),
+            ("memory", self.admission_state().memory.rejects_puts()),
+            ("quota", self.admission_state().quota.rejects_puts()),
         ] {
             writer.gauge_of("almadia_gate_closed", "Whether puts are being rejected for the given reason (1 or 0).", &[("reason", reason)], is_closed);
         }

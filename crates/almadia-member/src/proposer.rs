@@ -6,16 +6,16 @@
 mod backlog;
 mod closed_loop;
 mod queue;
-mod throttle;
 mod window;
 
 pub use backlog::QUEUE_MAX;
-pub(crate) use queue::ProposalFailure;
 pub use queue::ProposalQueue;
 
 use crate::forward::client::ForwardMessage;
+use crate::gate::BatchSize;
 use crate::overlap::BatchOverlap;
-use crate::waiters::{ProposalResult, ProposalWaiters, Rejection};
+use crate::request_error::RequestError;
+use crate::waiters::{ProposalResult, ProposalWaiters};
 use almadia_command::{MemberId, Proposal, Term, Ticket};
 use almadia_consensus::{Consensus, LeaderState, RejectionSink};
 use backlog::{BATCH_MAX, QueuedCommand};
@@ -48,7 +48,7 @@ struct LocalRejections(Arc<ProposalWaiters>);
 
 impl RejectionSink for LocalRejections {
     fn refused(&self, ticket: Ticket) {
-        self.0.refused(ticket, Rejection::NotLeader);
+        self.0.refused(ticket, RequestError::NoLeader);
     }
 }
 
@@ -143,7 +143,7 @@ impl Proposer {
                 continue;
             }
             self.reject_late(&mut batch);
-            let charged_bytes = batch
+            let backlog_bytes = batch
                 .iter()
                 .map(QueuedCommand::charged_bytes)
                 .fold(0, u64::saturating_add);
@@ -171,18 +171,17 @@ impl Proposer {
                 self.closed_loop
                     .record_batch(count, self.inbox.backlog().len(), sent_at..Instant::now());
             }
-            self.throttle(charged_bytes, log_bytes).await;
+            self.throttle(BatchSize {
+                log_bytes,
+                backlog_bytes,
+            })
+            .await;
         }
     }
 
-    /// Pauses until both the WAL's volume and the checkpoint backlog allow the next batch.
-    async fn throttle(&mut self, sent_bytes: u64, log_bytes: u64) {
-        let view = self.consensus.view();
-        let backlog = (view.backlog_bytes(), view.backlog_bytes_max());
-        drop(view);
-        let for_backlog = throttle::pause(sent_bytes, backlog, || self.consensus.checkpoint_duration());
-        let for_log = self.inbox.admission.gate().allowance().pace(log_bytes);
-        if let Some(until) = for_log.max(for_backlog.map(|pause| Instant::now() + pause)) {
+    /// Pauses until the write rate allows the next batch.
+    async fn throttle(&mut self, sent: BatchSize) {
+        if let Some(until) = self.inbox.admission.gate().pace(sent, &self.consensus) {
             // Settled first, so that the window does not take the pause for latency.
             self.settle();
             tokio::time::sleep_until(until).await;
@@ -247,7 +246,7 @@ impl Proposer {
             0 => (now - self.started_at).as_millis() as u64,
             time_ms => time_ms,
         };
-        let guards_reserve = self.inbox.admission.gate().guards_reserve();
+        let guards_reserve = self.inbox.admission.gate().state().guards_reserve();
         let mut backlog = self.inbox.backlog();
         if backlog.take_user_change() {
             self.shared_until = Some(now + SHARED_FOR);
@@ -256,33 +255,21 @@ impl Proposer {
         let mut capacity = self.window.capacity(window_time_ms, backlog.bytes(), is_shared);
         self.inbox.window_bytes.set(capacity.window());
         backlog.take(&mut capacity, batch, |queued| {
-            guards_reserve && queued.command.yields_to_reserve || queued.command.tx.is_closed()
+            guards_reserve && queued.command.class.yields_to_reserve || queued.command.tx.is_closed()
         });
         capacity
     }
 
-    /// Rechecks admitted commands, because the queue may hold more data than the reserve or the memory.
+    /// Removes the commands that no longer fit, and tells their callers why.
     fn reject_late(&self, batch: &mut Batch) {
         let admission = &self.inbox.admission;
-        let (guards_reserve, checkpoints_fail) = (
-            admission.gate().guards_reserve(),
-            admission.gate().do_checkpoints_fail(),
-        );
-        let is_rejected = |command: &QueuedProposal| {
-            guards_reserve && command.yields_to_reserve
-                || (checkpoints_fail || command.copies_values)
-                    && !admission.still_fits(&command.bytes, &self.consensus.view())
-        };
-        let lacks_space = |queued: &QueuedCommand<QueuedProposal>| {
-            let copied_bytes = if queued.command.copies_values {
-                queued.produced_bytes
-            } else {
-                0
-            };
-            queued.command.yields_to_reserve && !admission.fits_disk(queued.bytes, copied_bytes)
-        };
-        for queued in batch.extract_if(.., |queued| is_rejected(&queued.command) || lacks_space(queued)) {
-            let _ = queued.command.tx.send(ProposalResult::NoSpace);
+        let (state, view, mut errors) = (admission.gate().state(), self.consensus.view(), Vec::new());
+        let rejected = Vec::from_iter(batch.extract_if(.., |QueuedCommand { command, .. }| {
+            let admitted = admission.admit_dequeued(&state, &command.bytes, command.class, &view);
+            admitted.map_err(|error| errors.push(error)).is_err()
+        }));
+        for (queued, error) in rejected.into_iter().zip(errors) {
+            let _ = queued.command.tx.send(ProposalResult::Rejected(error));
         }
     }
 

@@ -1,4 +1,8 @@
-//! Re-exports items under their former names for backward compatibility.
+//! Keeps superseded items working, as aliases and adapters.
+
+pub(crate) mod member_changes;
+pub(crate) mod proposals;
+pub(crate) mod stats;
 
 use crate::Member;
 use crate::membership::reconcile::ClusterStatus;

@@ -8,7 +8,7 @@ use crate::apply_events::{self, AppliedUpdates};
 use crate::corruption_check::{HashChecker, HashReporter, Quarantine};
 use crate::event_log;
 use crate::forward::client;
-use crate::gate::SpaceGate;
+use crate::gate::WriteGate;
 use crate::health;
 use crate::leader::{LeaderClient, LeaderService};
 use crate::leases::{LeaseClient, Lessor, LessorContext};
@@ -138,7 +138,6 @@ impl LeaderServiceOptions {
 /// The state that the maintenance tasks share with the rest of the member.
 struct HealthSignals {
     quarantine: Quarantine,
-    gate: SpaceGate,
     sizes: Arc<SizeMetrics>,
 }
 
@@ -151,7 +150,7 @@ fn start_maintenance(
         &Wal,
         Arc<dyn Disk>,
         Limits,
-        SpaceGate,
+        Arc<WriteGate>,
         u64,
     ),
     network: Arc<dyn PeerNetwork>,
@@ -161,7 +160,6 @@ fn start_maintenance(
     let consensus = &leading.leader_client.consensus;
     let health = HealthSignals {
         quarantine: Quarantine::default(),
-        gate,
         sizes: Arc::default(),
     };
     let hash_reporter = HashReporter {
@@ -187,7 +185,7 @@ fn start_maintenance(
         keeper: keeper.clone(),
         wal: wal.clone(),
         disk,
-        gate: health.gate.clone(),
+        gate,
         limits,
         checkpoint_bytes,
         sizes: health.sizes.clone(),
@@ -270,7 +268,7 @@ impl Member {
             auth_state: AuthState::default(),
             leases,
             membership: OwnMembership::new(parts.cluster, own, info, limit, parts.random, &changes),
-            storage: MemberStorage::new(watches, wal, keeper, health.gate, health.sizes),
+            storage: MemberStorage::new(watches, wal, keeper, health.sizes),
             quarantine: health.quarantine,
             accepted: Arc::default(),
             consensus_runtime: runtime.clone(),

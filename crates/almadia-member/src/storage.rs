@@ -3,7 +3,6 @@
 //! Only consensus writes to the log. Other components can read it and close it.
 
 use crate::access::unapplied;
-use crate::gate::SpaceGate;
 use crate::log_dump::LogPage;
 use crate::maintenance::SizeMetrics;
 use almadia_command::LogIndex;
@@ -16,28 +15,20 @@ use std::time::Duration;
 /// Interval for checking whether the WAL is blocked by a full disk during shutdown.
 const DISK_FULL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The storage of a running member. The maintenance task keeps `gate` and `sizes` up to date.
+/// The storage of a running member. The maintenance task keeps `sizes` up to date.
 pub(crate) struct MemberStorage {
     watches: WatchHub,
     wal: Wal,
     keeper: StorageHandle,
-    gate: SpaceGate,
     sizes: Arc<SizeMetrics>,
 }
 
 impl MemberStorage {
-    pub(crate) fn new(
-        watches: WatchHub,
-        wal: Wal,
-        keeper: StorageHandle,
-        gate: SpaceGate,
-        sizes: Arc<SizeMetrics>,
-    ) -> Self {
+    pub(crate) fn new(watches: WatchHub, wal: Wal, keeper: StorageHandle, sizes: Arc<SizeMetrics>) -> Self {
         Self {
             watches,
             wal,
             keeper,
-            gate,
             sizes,
         }
     }
@@ -48,10 +39,6 @@ impl MemberStorage {
 
     pub(crate) fn keeper(&self) -> &StorageHandle {
         &self.keeper
-    }
-
-    pub(crate) fn gate(&self) -> &SpaceGate {
-        &self.gate
     }
 
     pub(crate) fn sizes(&self) -> &SizeMetrics {

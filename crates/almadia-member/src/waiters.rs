@@ -6,6 +6,7 @@
 //! entries and makes the outcome *unknown*. This module sends no messages.
 
 use crate::metrics::RequestMetrics;
+use crate::request_error::RequestError;
 use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_command::{LogIndex, Proposal, Term, Ticket};
 use almadia_consensus::{AppliedBatch, OwnOutcome};
@@ -25,25 +26,10 @@ pub enum ProposalResult {
     Applied(OwnOutcome),
     /// The proposal was not appended or will never be committed, so it is safe to retry.
     Lost,
-    /// This member or the leader is low on disk space or memory.
-    NoSpace,
-    /// The leader rejected the proposal because a prefix exceeded its rate limit.
-    RateLimit,
-    /// The queue overflowed, and this proposal's client had the largest backlog.
-    Overload,
+    /// This member or the leader has rejected the proposal.
+    Rejected(RequestError),
     /// The outcome is unknown, because a snapshot covered the entry or the member is stopping.
     Unknown,
-}
-
-/// Why a leader did not append a proposal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rejection {
-    /// The member is not the leader of the proposal's term, or no majority has responded to it recently.
-    NotLeader,
-    /// The leader is low on disk space or memory.
-    NoSpace,
-    /// A prefix has exceeded its rate limit.
-    RateLimit,
 }
 
 /// The pending proposals and their callers, keyed by ticket.
@@ -249,7 +235,7 @@ impl ProposalWaiters {
     /// Handles the rejection of one copy, which is final only if the proposal was sent once. A leader that appended an
     /// earlier copy, crashed and restarted before an election may reject the resent copy. A resent proposal therefore
     /// stays pending until it, or an entry of a later term, is applied.
-    pub fn refused(&self, ticket: Ticket, rejection: Rejection) {
+    pub fn refused(&self, ticket: Ticket, rejection: RequestError) {
         let state = self.state();
         if state
             .waiting
@@ -261,16 +247,15 @@ impl ProposalWaiters {
     }
 
     /// Handles a rejection that covers every copy of the proposal.
-    pub fn never_appended(&self, ticket: Ticket, rejection: Rejection) {
+    pub fn never_appended(&self, ticket: Ticket, rejection: RequestError) {
         self.reject(self.state(), ticket, rejection);
     }
 
-    fn reject(&self, mut state: MutexGuard<'_, WaitersState>, ticket: Ticket, rejection: Rejection) {
+    fn reject(&self, mut state: MutexGuard<'_, WaitersState>, ticket: Ticket, rejection: RequestError) {
         if let Some(waiting) = state.waiting.remove(&ticket) {
             let settled = match rejection {
-                Rejection::NotLeader => ProposalResult::Lost,
-                Rejection::NoSpace => ProposalResult::NoSpace,
-                Rejection::RateLimit => ProposalResult::RateLimit,
+                RequestError::NoLeader => ProposalResult::Lost,
+                rejection => ProposalResult::Rejected(rejection),
             };
             let _ = waiting.tx.send(settled);
             self.progress.notify_one();
@@ -410,7 +395,7 @@ mod tests {
         waiters.sent([ticket]);
         assert!(waiters.holds_window(&(ticket..=ticket)));
         waiters.sent([ticket]);
-        waiters.refused(ticket, Rejection::NoSpace);
+        waiters.refused(ticket, RequestError::Busy);
         assert!(waiters.is_pending(&(ticket..=ticket)) && !waiters.holds_window(&(ticket..=ticket)));
     }
 
@@ -423,15 +408,15 @@ mod tests {
         let first = first.unwrap();
         waiters.sent([first.ticket()]);
         waiters.sent([first.ticket()]);
-        waiters.refused(first.ticket(), Rejection::NotLeader);
-        waiters.refused(first.ticket(), Rejection::NoSpace);
+        waiters.refused(first.ticket(), RequestError::NoLeader);
+        waiters.refused(first.ticket(), RequestError::Busy);
         assert!(result_rx.try_recv().is_err(), "nobody knows yet");
         waiters.applied(batch(3, &[&first]));
         assert!(matches!(result_rx.try_recv(), Ok(ProposalResult::Applied(_))));
         let (second, mut result_rx) = register(&waiters, 3);
         waiters.sent([second.as_ref().unwrap().ticket()]);
         waiters.sent([second.as_ref().unwrap().ticket()]);
-        waiters.refused(second.unwrap().ticket(), Rejection::NotLeader);
+        waiters.refused(second.unwrap().ticket(), RequestError::NoLeader);
         waiters.applied(batch(4, &[]));
         assert!(
             matches!(result_rx.try_recv(), Ok(ProposalResult::Lost)),
@@ -455,7 +440,7 @@ mod tests {
         let (second, _waits) = register(&waiters, 3);
         let (_, gone) = register(&waiters, 3);
         drop(gone);
-        waiters.refused(first.unwrap().ticket(), Rejection::NotLeader);
+        waiters.refused(first.unwrap().ticket(), RequestError::NoLeader);
         assert!(matches!(result_rx.try_recv(), Ok(ProposalResult::Lost)));
         assert_eq!(waiters.unsettled(Term(3)), vec![second.unwrap()]);
         assert!(waiters.unsettled(Term(4)).is_empty());

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
 
 #[doc(hidden)]
-pub use released::Answer;
+pub use released::*;
 
 /// One version of a key, or a tombstone. The fields match etcd's `mvccpb.KeyValue`.
 #[allow(missing_docs, reason = "they are etcd's")]

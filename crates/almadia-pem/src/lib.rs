@@ -13,7 +13,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use std::fmt;
 
 #[doc(hidden)]
-pub use released::Part;
+pub use released::*;
 
 /// A decoder that accepts missing padding and nonzero trailing bits, for compatibility with Go and OpenSSL.
 const BASE64: GeneralPurpose = GeneralPurpose::new(

@@ -28,9 +28,6 @@ pub use listen::ListenError;
 pub use memory::memory_budget_bytes;
 pub use metrics::{BodyVitals, PeerTraffic, ServerMetrics, Traffic};
 #[doc(hidden)]
-pub use released::{NOT_YET, Serve, Serving, chance, data_dir, run, url, wished};
+pub use released::{NOT_YET, Serve, Serving, Started, Starting, chance, data_dir, run, url, wished};
 pub use server::{Server, ServerError, run_checked, run_from_start};
 pub use starting::{MemberHandles, ServeFromStart, StartupHandles, StartupState};
-
-#[doc(hidden)]
-pub use self::{MemberHandles as Started, StartupHandles as Starting};

@@ -4,6 +4,7 @@ pub use crate::config::TargetSizeSource as WishedSource;
 pub use crate::peers::{LocalPeer as Who, PeerIsolation as Cut};
 pub use crate::target_size as wished;
 pub use crate::target_size::TargetSizeWatch as WishedSize;
+pub use crate::{MemberHandles as Started, StartupHandles as Starting};
 pub use almadia_data_dir::rng as chance;
 pub use almadia_identity::NOT_YET;
 pub use almadia_net::url;

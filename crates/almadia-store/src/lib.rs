@@ -29,6 +29,7 @@ mod provenance;
 mod quota;
 mod read;
 mod record;
+mod released;
 mod restore;
 mod retention;
 mod revision_log;
@@ -70,13 +71,4 @@ pub use view_age::ViewAges;
 pub use watch::WatchHub;
 
 #[doc(hidden)]
-pub use self::{
-    BlockingRunner as Blocking, CommandResponse as Answer, OpResult as OpAnswer, PagingBudget as Paging,
-    RangeResult as RangeAnswer, RequiredPermission as Need, TxnResult as TxnAnswer,
-};
-
-#[doc(hidden)]
-pub use self::{CompactionHashState as Sealed, UnreadableValueError as Unreadable, ViewHandle as Views};
-
-#[doc(hidden)]
-pub use self::MemoryConsumer as MemoryShare;
+pub use released::*;

@@ -29,7 +29,7 @@ pub(crate) fn check(range: &Range) -> Result<(), Refusal> {
 }
 
 /// Resolves the revision of a standalone range. Zero or a negative value selects the current state.
-pub(crate) fn standing_alone(view: &View, revision: i64) -> Result<ReadRevision, Refusal> {
+pub(crate) fn read_revision(view: &View, revision: i64) -> Result<ReadRevision, Refusal> {
     if revision <= 0 {
         Ok(None)
     } else {
@@ -93,7 +93,7 @@ pub(crate) fn range_uncounted(view: &View, range: &Range, at: ReadRevision) -> R
 /// See [`View::evicted_bytes`].
 pub(crate) fn evicted_bytes(view: &View, range: &Range, bytes_max: u64) -> Result<u64, Refusal> {
     check(range)?;
-    let at = standing_alone(view, range.revision)?;
+    let at = read_revision(view, range.revision)?;
     if range.count_only {
         return Ok(0);
     }

@@ -241,7 +241,7 @@ impl View {
     /// cannot be read.
     pub fn range(&self, range: &Range) -> Result<RangeResult, Refusal> {
         read::check(range)?;
-        let at = read::standing_alone(self, range.revision)?;
+        let at = read::read_revision(self, range.revision)?;
         let mut answer = read::range(self, range, at)?;
         self.load_all(&mut answer.records)?;
         Ok(answer)
@@ -253,7 +253,7 @@ impl View {
     /// See [`View::range`].
     pub fn range_uncounted(&self, range: &Range) -> Result<RangeResult, Refusal> {
         read::check(range)?;
-        let at = read::standing_alone(self, range.revision)?;
+        let at = read::read_revision(self, range.revision)?;
         let mut answer = read::range_uncounted(self, range, at)?;
         self.load_all(&mut answer.records)?;
         Ok(answer)

@@ -11,7 +11,7 @@ const CONSENSUS: &str = "crates/almadia-consensus/src/";
 
 /// The upper modules, and the other modules that may import them. All other modules may be imported freely.
 const IMPORTERS: &[(&str, &str, &[&str])] = &[
-    (API, "serve", &["lib"]),
+    (API, "serve", &["lib", "released"]),
     (API, "router", &["lib", "serve"]),
     // The console's subscribers are part of what requests share.
     (API, "http", &["serve", "router", "context"]),

@@ -1,10 +1,11 @@
 //! Creates the user root and enables access control before a member serves its first client.
 
 use super::draw_secret;
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use almadia_command::{
     AuthChange, AuthChangeKind, AuthEnable, Command, Kind, UserAdd, UserChangePassword, UserRole,
 };
+use almadia_member::ClientId;
 use almadia_proto::password::password_in;
 use almadia_store::View;
 use bytes::Bytes;
@@ -35,16 +36,16 @@ impl RootPassword {
     }
 
     /// Enables authentication, unless the cluster already has it, and waits until it is in effect on this member.
-    pub async fn enforce(&self, backend: &impl Backend) {
+    pub async fn enforce(&self, backend: &impl ApiBackend) {
         self.enforce_if(backend, |_| true).await;
     }
 
     /// Like [`RootPassword::enforce`], but skips a store that is already in use, whose clients may have no password.
-    pub async fn enforce_if_new(&self, backend: &impl Backend) {
+    pub async fn enforce_if_new(&self, backend: &impl ApiBackend) {
         self.enforce_if(backend, is_new).await;
     }
 
-    async fn enforce_if(&self, backend: &impl Backend, applies: fn(&View) -> bool) {
+    async fn enforce_if(&self, backend: &impl ApiBackend, applies: fn(&View) -> bool) {
         let is_due = || {
             let view = backend.view();
             !view.auth().is_enabled() && applies(&view)
@@ -58,7 +59,7 @@ impl RootPassword {
     }
 
     /// Safe to run on all members concurrently: the commands have no actor, so they are rejected after `Enable`.
-    async fn propose(&self, backend: &impl Backend) {
+    async fn propose(&self, backend: &impl ApiBackend) {
         let root = || "root".to_owned();
         for change in [
             AuthChangeKind::UserAdd(UserAdd {
@@ -78,7 +79,8 @@ impl RootPassword {
             AuthChangeKind::Enable(self.enable.clone()),
         ] {
             let kind = Some(Kind::Auth(AuthChange { kind: Some(change) }));
-            if backend.propose(Command { kind, actor: None }).await.is_err() {
+            let entry = Command { kind, actor: None }.into();
+            if backend.propose(entry, ClientId::default(), None).await.is_err() {
                 return;
             }
         }

@@ -1,6 +1,6 @@
 //! Decides when to compact history to free disk space or memory.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use almadia_command::Revision;
 use almadia_member::internal::{Space, VolumePlan};
 
@@ -27,7 +27,7 @@ pub(super) struct StorageUsage {
 }
 
 impl StorageUsage {
-    pub(super) fn of(backend: &impl Backend) -> Self {
+    pub(super) fn of(backend: &impl ApiBackend) -> Self {
         let (view, status) = (backend.view(), backend.status());
         let disk_bytes = status.disk_bytes;
         let (sizes, (free_bytes, total_bytes)) = (view.sizes(), backend.disk_space());

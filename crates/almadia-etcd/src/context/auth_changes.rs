@@ -3,7 +3,7 @@
 //! No data depends on this signal for its protection, because each message is authorized before it is sent.
 
 use super::ServiceContext;
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use almadia_store::View;
 use futures_util::future::BoxFuture;
 use std::sync::{Arc, Weak};
@@ -20,7 +20,7 @@ pub(super) fn auth_version(view: &View) -> AuthVersion {
     (view.auth().revision(), view.auth().is_enabled())
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// Resolves soon after the next change of users or roles, or after one that has just happened.
     pub(crate) fn auth_changed(&self) -> BoxFuture<'static, ()> {
         let versions = self.auth_versions.get_or_init(|| {
@@ -38,7 +38,7 @@ impl<B: Backend> ServiceContext<B> {
     }
 }
 
-async fn publish<B: Backend>(backend: Weak<B>, tx: watch::Sender<AuthVersion>) {
+async fn publish<B: ApiBackend>(backend: Weak<B>, tx: watch::Sender<AuthVersion>) {
     while let Some(version) = backend.upgrade().map(|backend| auth_version(&backend.view())) {
         tx.send_if_modified(|known| std::mem::replace(known, version) != version);
         tokio::time::sleep(POLL_INTERVAL).await;

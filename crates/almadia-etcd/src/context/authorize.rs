@@ -1,7 +1,7 @@
 //! Authorizes requests through [`almadia_member::access`] and returns views and permits to handlers.
 
 use super::{Caller, ServiceContext};
-use crate::backend::{Backend, FaultSwitch, IsolatedPeers, ReadError};
+use crate::backend::{ApiBackend, FaultSwitch, IsolatedPeers, ReadError};
 use crate::error::ApiError;
 use crate::slow::{SlowLog, request_trace};
 use crate::usage::RecentRequests;
@@ -42,7 +42,7 @@ impl RootPermit {
     }
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// See [`access::authorize`].
     pub(crate) async fn authorize<'a>(
         &self,
@@ -157,7 +157,7 @@ pub(crate) fn read_freshness(serializable: bool) -> Freshness {
 /// Wraps the member and records wait times in the request's trace.
 struct TracedSource<'a, B>(&'a ServiceContext<B>);
 
-impl<B: Backend> ViewSource for TracedSource<'_, B> {
+impl<B: ApiBackend> ViewSource for TracedSource<'_, B> {
     fn view(&self) -> Arc<View> {
         self.0.backend.unchecked.view()
     }
@@ -189,7 +189,7 @@ impl<B: Backend> ViewSource for TracedSource<'_, B> {
 
 struct CallerCredentials<'a, B>(&'a ServiceContext<B>, &'a Caller);
 
-impl<B: Backend> Credentials for CallerCredentials<'_, B> {
+impl<B: ApiBackend> Credentials for CallerCredentials<'_, B> {
     type Error = ApiError;
 
     fn actor(&self, view: &View) -> Result<Option<Actor>, ApiError> {

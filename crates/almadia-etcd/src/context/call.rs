@@ -1,7 +1,7 @@
 //! Decodes requests and encodes responses for all services.
 
 use super::{Caller, ServiceContext};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::messages::position::{self, Position};
 use crate::proto::BACKUP_JOB;
 use crate::slow::request_trace;
@@ -89,7 +89,7 @@ impl Call {
     ) -> http::Response<Body>
     where
         S: Borrow<ServiceContext<B>>,
-        B: Backend + 'a,
+        B: ApiBackend + 'a,
         M: Message + Default + 'static,
         A: EncodeResponse,
         R: Future<Output = Result<MethodResponse<A>, Status>>,
@@ -122,7 +122,7 @@ impl Call {
     }
 
     /// Reads the request of a server-streaming method.
-    pub(crate) async fn message<B: Backend, M: Message + Default + 'static>(
+    pub(crate) async fn message<B: ApiBackend, M: Message + Default + 'static>(
         self,
         shared: &ServiceContext<B>,
     ) -> Result<M, Status> {
@@ -133,7 +133,7 @@ impl Call {
     }
 
     /// Returns the request messages of a client-streaming method.
-    pub(crate) fn messages<B: Backend, M: Message + Default>(
+    pub(crate) fn messages<B: ApiBackend, M: Message + Default>(
         self,
         shared: &Arc<ServiceContext<B>>,
     ) -> Messages<M> {
@@ -173,7 +173,7 @@ impl<A> MethodResponse<A> {
     }
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// Builds the HTTP response, which is chunked if it is large.
     fn respond<A: EncodeResponse>(&self, answer: A, connection: Option<&Activity>) -> http::Response<Body> {
         if answer.encoded_len() <= PIECE_BYTES {

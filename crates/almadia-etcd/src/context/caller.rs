@@ -4,7 +4,7 @@
 
 use super::ServiceContext;
 use crate::auth::now_ms;
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::error::ApiError;
 use crate::transport::activity::connection_of;
 use crate::transport::client_connection::{ClientConnection, Principal};
@@ -97,7 +97,7 @@ impl Caller {
     }
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// Authenticates the caller against `view`; `None` while auth is disabled. [`View::permits`] checks permissions
     /// separately.
     ///

@@ -4,7 +4,7 @@
 
 use super::RootPermit;
 use crate::backend::{
-    Backend, Backup, ClusterMonitor, Health, Identity, LeaderRequestError, Status, TimeLeft, active_alarms,
+    ApiBackend, Backup, ClusterMonitor, Health, Identity, LeaderRequestError, Status, TimeLeft, active_alarms,
 };
 use crate::usage::write_quota_metrics;
 use almadia_command::{
@@ -12,19 +12,19 @@ use almadia_command::{
 };
 use almadia_member::access::Permit;
 use almadia_member::backup::UnconfirmedSnapshot;
+use almadia_member::internal::{MembershipChange, RequestError};
 use almadia_member::log_dump::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
 use almadia_member::overview::ProcessStatsSource;
 use almadia_member::{
-    ChangeResult, ClientId, ClusterVersionStatus, DatabaseSize, DefragmentError, MemberChangeError,
-    MoveLeaderError,
+    ChangeResult, ClientId, ClusterVersionStatus, DatabaseSize, DefragmentError, MoveLeaderError,
 };
 use almadia_metrics::MetricsWriter;
 use almadia_store::watch::Retention;
 use almadia_store::{Alarm, WatchHub};
 use std::sync::Arc;
 
-/// The permission-checked backend used by handlers. Undocumented methods delegate to [`Backend`].
+/// The permission-checked backend used by handlers. Undocumented methods delegate to [`ApiBackend`].
 pub(crate) struct GuardedBackend<B> {
     pub(super) unchecked: Arc<B>,
 }
@@ -40,7 +40,7 @@ pub(crate) struct RaftStatus {
 }
 
 /// Methods that need no permission, because probes, metrics and response headers already expose their data.
-impl<B: Backend> GuardedBackend<B> {
+impl<B: ApiBackend> GuardedBackend<B> {
     pub(crate) fn identity(&self) -> Identity {
         self.unchecked.identity()
     }
@@ -150,13 +150,13 @@ impl<B: Backend> GuardedBackend<B> {
 }
 
 /// Methods that require an authorized request.
-impl<B: Backend> GuardedBackend<B> {
+impl<B: ApiBackend> GuardedBackend<B> {
     pub(crate) fn status(&self, _: &Permit) -> Status {
         self.unchecked.status()
     }
 
-    pub(crate) async fn survey(&self, _: &Permit) -> Result<ClusterStatus, LeaderRequestError> {
-        self.unchecked.survey().await
+    pub(crate) async fn cluster_status(&self, _: &Permit) -> Result<ClusterStatus, LeaderRequestError> {
+        self.unchecked.cluster_status().await
     }
 
     pub(crate) fn renew_lease_at_once(&self, _: &Permit, lease: LeaseId) -> Option<i64> {
@@ -190,7 +190,7 @@ impl<B: Backend> GuardedBackend<B> {
 }
 
 /// Methods that require the `root` role.
-impl<B: Backend> GuardedBackend<B> {
+impl<B: ApiBackend> GuardedBackend<B> {
     pub(crate) async fn log(&self, _: &RootPermit, from: LogIndex, limit: usize) -> Result<LogPage, String> {
         self.unchecked.log(from, limit).await
     }
@@ -223,42 +223,12 @@ impl<B: Backend> GuardedBackend<B> {
         self.unchecked.watches()
     }
 
-    pub(crate) async fn add_member(
+    pub(crate) async fn change_membership(
         &self,
         root: &RootPermit,
-        peer_urls: Vec<String>,
-        is_learner: bool,
-    ) -> Result<ChangeResult, MemberChangeError> {
-        self.unchecked
-            .add_member_by(root.author(), peer_urls, is_learner)
-            .await
-    }
-
-    pub(crate) async fn remove_member(
-        &self,
-        root: &RootPermit,
-        id: MemberId,
-    ) -> Result<ChangeResult, MemberChangeError> {
-        self.unchecked.remove_member_by(root.author(), id).await
-    }
-
-    pub(crate) async fn update_member(
-        &self,
-        root: &RootPermit,
-        id: MemberId,
-        peer_urls: Vec<String>,
-    ) -> Result<ChangeResult, MemberChangeError> {
-        self.unchecked
-            .update_member_by(root.author(), id, peer_urls)
-            .await
-    }
-
-    pub(crate) async fn promote_member(
-        &self,
-        root: &RootPermit,
-        id: MemberId,
-    ) -> Result<ChangeResult, MemberChangeError> {
-        self.unchecked.promote_member_by(root.author(), id).await
+        change: MembershipChange,
+    ) -> Result<ChangeResult, RequestError> {
+        self.unchecked.change_membership(root.author(), change).await
     }
 
     /// Tries to append a no-op entry that advances the log time, if the cluster version supports timestamps.
@@ -266,7 +236,7 @@ impl<B: Backend> GuardedBackend<B> {
         if self.unchecked.view().cluster_version() >= ClusterVersion::HISTORY {
             let mut entry = Entry::from(Control::from(ControlKind::AdvanceTime(())));
             entry.command.actor = Some(Actor::internal());
-            let _ = self.unchecked.submit(entry, client).await;
+            let _ = self.unchecked.propose(entry, client, None).await;
         }
     }
 }

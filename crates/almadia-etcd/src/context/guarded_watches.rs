@@ -2,7 +2,7 @@
 
 use super::auth_changes::{AuthVersion, auth_version};
 use super::{Caller, ServiceContext};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::error::ApiError;
 use almadia_command::{Revision, Term};
 use almadia_member::access::Permit;
@@ -41,7 +41,7 @@ pub(crate) fn need_to_watch(range: &KeyRange) -> RequiredPermission<'_> {
     }
 }
 
-impl<B: Backend> GuardedWatches<B> {
+impl<B: ApiBackend> GuardedWatches<B> {
     pub(crate) fn new(shared: Arc<ServiceContext<B>>, caller: Caller) -> Self {
         Self {
             watches: shared.backend.unchecked.watches().watches(),

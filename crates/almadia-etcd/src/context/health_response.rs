@@ -1,12 +1,12 @@
 //! Builds the health report that the MemberHealth and Diagnosis services return.
 
 use super::GuardedBackend;
-use crate::backend::{Backend, Health};
+use crate::backend::{ApiBackend, Health};
 use crate::proto::almadia_v1 as pb;
 use almadia_member::access::Permit;
 use std::time::Duration;
 
-impl<B: Backend> GuardedBackend<B> {
+impl<B: ApiBackend> GuardedBackend<B> {
     pub(crate) fn health_response(&self, _: &Permit) -> pb::MemberHealthResponse {
         self.unguarded_health_response()
     }

@@ -3,7 +3,7 @@
 //! A peer needs no permit: it has authorized its own caller, and holds all data anyway.
 
 use super::{RootPermit, ServiceContext};
-use crate::backend::{Backend, ClusterMember, EventKind};
+use crate::backend::{ApiBackend, ClusterMember, EventKind};
 use crate::proto::almadia_v1 as pb;
 use almadia_member::overview::MemberInspector;
 use almadia_proto::message;
@@ -35,7 +35,7 @@ pub(crate) enum MemberQuery {
     LastHour = 3,
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// Responds to the queries of peers from now on, on the current runtime.
     pub(crate) fn serve_peer_queries(self: &Arc<Self>) {
         let (Some(inspector), Ok(runtime)) = (self.backend.unchecked.inspector(), Handle::try_current())

@@ -2,15 +2,16 @@
 
 use super::{Caller, ServiceContext};
 use crate::auth::{draw_secret, now_ms};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use almadia_command::{Actor, AuthChange, AuthChangeKind, Command, Kind};
+use almadia_member::ClientId;
 use almadia_store::{AuthRefusal, AuthTable};
 use std::time::Instant;
 use tonic::Status;
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// Returns whether auth is enabled. As in etcd 3.7, no login is required, but an invalid token is rejected.
     pub(crate) async fn auth_status(&self, caller: &Caller) -> Result<pb::AuthStatusResponse, ApiError> {
         self.read_barrier().await?;
@@ -77,7 +78,7 @@ impl<B: Backend> ServiceContext<B> {
             let applied = self
                 .backend
                 .unchecked
-                .propose(command)
+                .propose(command.into(), ClientId::default(), None)
                 .await
                 .map_err(ApiError::from)?;
             applied.outcome.result.map_err(ApiError::from)?;

@@ -28,7 +28,7 @@ pub(crate) use propose::{WriteError, WriteResult};
 pub(crate) use reads::{ReadEstimate, ReadRequest};
 
 use crate::auth::LoginState;
-use crate::backend::{Backend, FaultSwitch};
+use crate::backend::{ApiBackend, FaultSwitch};
 use crate::config::Config;
 use crate::error::ApiError;
 use crate::http::console::broadcaster::Broadcaster;
@@ -101,7 +101,7 @@ pub(crate) struct ServiceContext<B> {
     pub(crate) usage_reports: Arc<Semaphore>,
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// Creates the state once the member has started. Connections may already be open.
     pub(crate) fn new(
         backend: Arc<B>,

@@ -1,15 +1,16 @@
 //! Proposes a caller's commands, and waits until a read is linearizable.
 
 use super::{Caller, ServiceContext};
-use crate::backend::{AppliedCommand, Backend, ProposeError, ReadError};
+use crate::backend::{ApiBackend, AppliedCommand, ReadError};
 use crate::error::ApiError;
 use crate::messages::position::Position;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
 use crate::transport::client_connection::Principal;
 use almadia_command::{Actor, ClusterVersion, Command, Control, ControlKind, Entry, Kind};
+use almadia_member::ClientId;
 use almadia_member::access::Freshness;
-use almadia_member::{ClientId, SubmitError};
+use almadia_member::internal::RequestError;
 use almadia_store::{AuthRefusal, CommandResponse, Refusal};
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -88,11 +89,15 @@ impl From<ApiError> for WriteError {
     }
 }
 
-impl From<SubmitError> for WriteError {
-    fn from(error: SubmitError) -> Self {
+impl From<RequestError> for WriteError {
+    fn from(error: RequestError) -> Self {
         match error {
-            SubmitError::Propose(error) => ApiError::from(error).into(),
-            error => Self::of_prefix(ProposeError::from(error.clone()).into(), error),
+            RequestError::RateLimited { .. }
+            | RequestError::LowPriority { .. }
+            | RequestError::CopiesTooMuch { .. }
+            | RequestError::DeletesTooMuch { .. } => Self::of_prefix(error.clone().into(), error),
+            // etcd's clients recognize the other errors by their texts.
+            error => ApiError::from(error).into(),
         }
     }
 }
@@ -103,7 +108,7 @@ impl From<WriteError> for Status {
     }
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// Proposes a command that is exempt from quotas and returns its outcome.
     pub(crate) async fn write(
         &self,
@@ -276,22 +281,17 @@ impl<B: Backend> ServiceContext<B> {
         entry: Entry,
         client: ClientId,
         outlasts_timeout: bool,
-    ) -> Result<AppliedCommand, SubmitError> {
-        if outlasts_timeout {
-            return Box::pin(
-                self.backend
-                    .unchecked
-                    .submit_within(entry, client, OUTCOME_WAIT_MAX),
-            )
-            .await;
-        }
+    ) -> Result<AppliedCommand, RequestError> {
+        let timeout = outlasts_timeout.then_some(OUTCOME_WAIT_MAX);
         let waits_for_space = matches!(&entry.command.kind, Some(Kind::Compact(compact)) if compact.physical);
-        let proposed = pin!(self.backend.unchecked.submit(entry, client));
+        let proposed = pin!(self.backend.unchecked.propose(entry, client, timeout));
         if waits_for_space {
             request_trace::waits();
+        }
+        if waits_for_space || outlasts_timeout {
             return proposed.await;
         }
-        self.within_timeout(proposed, ProposeError::TimedOut.into()).await
+        self.within_timeout(proposed, RequestError::TimedOut).await
     }
 
     /// Applies the request timeout, unless the backend already enforces it.

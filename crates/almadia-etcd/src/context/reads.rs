@@ -1,6 +1,6 @@
 //! Estimates the read cost of a request and reserves memory for its response.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, ServiceContext};
 use crate::error::ApiError;
 use crate::slow::request_trace;
@@ -62,7 +62,7 @@ pub(crate) struct AdmittedRead {
     pub(crate) memory: Option<ResponsePermit>,
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// Admits a large read through the fair queue and reserves memory for its response. After a long wait, the result
     /// contains a newer view.
     pub(crate) async fn admit_read(
@@ -106,26 +106,26 @@ impl<B: Backend> ServiceContext<B> {
 }
 
 impl ReadEstimate {
-    pub(crate) fn of_removal<B: Backend>(shared: &ServiceContext<B>, removal: &DeleteRange) -> Self {
+    pub(crate) fn of_removal<B: ApiBackend>(shared: &ServiceContext<B>, removal: &DeleteRange) -> Self {
         let mut reads = Self::default();
         reads.add_removal(&shared.backend.unchecked.view(), removal);
         reads
     }
 
-    pub(crate) fn of_put<B: Backend>(shared: &ServiceContext<B>, put: &Put) -> Self {
+    pub(crate) fn of_put<B: ApiBackend>(shared: &ServiceContext<B>, put: &Put) -> Self {
         let mut reads = Self::default();
         reads.add_put(&shared.backend.unchecked.view(), put);
         reads
     }
 
-    pub(crate) fn of_writing_txn<B: Backend>(
+    pub(crate) fn of_writing_txn<B: ApiBackend>(
         shared: &ServiceContext<B>,
         txn: &Txn,
     ) -> Result<Self, ApiError> {
         Self::of_txn(shared, &shared.backend.unchecked.view(), txn)
     }
 
-    fn of_request<B: Backend>(
+    fn of_request<B: ApiBackend>(
         shared: &ServiceContext<B>,
         view: &View,
         request: ReadRequest<'_>,
@@ -155,7 +155,7 @@ impl ReadEstimate {
 
     /// Estimates a transaction's reads. Rejects one that reads or compares the same keys too many times, because every
     /// member would have to apply it and replay it after a restart.
-    fn of_txn<B: Backend>(shared: &ServiceContext<B>, view: &View, txn: &Txn) -> Result<Self, ApiError> {
+    fn of_txn<B: ApiBackend>(shared: &ServiceContext<B>, view: &View, txn: &Txn) -> Result<Self, ApiError> {
         let mut reads = Self::default();
         reads.add_txn(view, txn);
         // The total number of keys is computed only for large transactions.
@@ -168,7 +168,7 @@ impl ReadEstimate {
 
     /// Waits in the fair queue and reserves memory if the response is large. Also returns the client that is charged
     /// for the read, which is not resolved for very small reads.
-    async fn permit<B: Backend>(
+    async fn permit<B: ApiBackend>(
         self,
         shared: &ServiceContext<B>,
         caller: &Caller,
@@ -194,7 +194,7 @@ impl ReadEstimate {
     }
 
     /// Returns the bytes of evicted records that the reads load.
-    async fn loaded_bytes<B: Backend>(
+    async fn loaded_bytes<B: ApiBackend>(
         self,
         shared: &ServiceContext<B>,
         client: ClientId,
@@ -222,7 +222,7 @@ impl ReadEstimate {
 
     /// Reserves response memory for a write before it is proposed, because it cannot wait once it is applied. The
     /// estimate uses the current view, and misses keys written in between.
-    pub(crate) async fn permit_for_change<B: Backend>(
+    pub(crate) async fn permit_for_change<B: ApiBackend>(
         self,
         shared: &ServiceContext<B>,
         caller: &Caller,

@@ -1,7 +1,7 @@
 //! Attributes requests and watch events to their keys and clients, for `almadia top`.
 
 use super::{Caller, ServiceContext};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::usage::{RequestKind, RequestUsage, Sample};
 use bytes::Bytes;
 
@@ -9,14 +9,14 @@ use bytes::Bytes;
 const SHARED_BYTES_MAX: usize = 4096;
 
 /// Records a request when dropped. The request counts as rejected unless [`UsageGuard::answered`] was called.
-pub(crate) struct UsageGuard<'a, B: Backend> {
+pub(crate) struct UsageGuard<'a, B: ApiBackend> {
     shared: &'a ServiceContext<B>,
     caller: &'a Caller,
     key: Bytes,
     measures: RequestUsage,
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// Starts tracking a read.
     pub(crate) fn note_read<'a>(&'a self, caller: &'a Caller, key: Bytes) -> UsageGuard<'a, B> {
         UsageGuard::new(self, caller, RequestKind::Read, key, 0)
@@ -59,7 +59,7 @@ impl<B: Backend> ServiceContext<B> {
     }
 }
 
-impl<'a, B: Backend> UsageGuard<'a, B> {
+impl<'a, B: ApiBackend> UsageGuard<'a, B> {
     fn new(
         shared: &'a ServiceContext<B>,
         caller: &'a Caller,
@@ -88,7 +88,7 @@ impl<'a, B: Backend> UsageGuard<'a, B> {
     }
 }
 
-impl<B: Backend> Drop for UsageGuard<'_, B> {
+impl<B: ApiBackend> Drop for UsageGuard<'_, B> {
     fn drop(&mut self) {
         let sample = || self.shared.sample(self.caller, self.measures, &self.key);
         self.shared.recent.note(self.measures, sample);

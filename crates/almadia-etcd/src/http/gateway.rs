@@ -7,7 +7,7 @@ use super::requests::{JsonObjectReader, StreamingRequestBody, frame};
 use super::responses::GrpcMessages;
 use super::routes::{self, PREFIXES, Route};
 use super::{FullBody, GrpcHandler, errors};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, ServiceContext};
 use crate::transport::activity::Activity;
 use crate::transport::deadline;
@@ -43,7 +43,7 @@ pub(super) fn below_prefix(path: &str) -> Option<&str> {
     PREFIXES.iter().find_map(|prefix| path.strip_prefix(prefix))
 }
 
-pub(super) async fn serve<B: Backend>(
+pub(super) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     path: &str,
     parts: Parts,
@@ -170,7 +170,7 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
     metadata
 }
 
-async fn respond<B: Backend>(
+async fn respond<B: ApiBackend>(
     shared: &ServiceContext<B>,
     response: Response<Body>,
     route: &'static Route,

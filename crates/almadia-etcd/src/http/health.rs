@@ -3,7 +3,7 @@
 //! Each request runs the checks again, within the request timeout.
 
 use super::{TEXT, respond, text_response};
-use crate::backend::{Backend, HealthProblem};
+use crate::backend::{ApiBackend, HealthProblem};
 use crate::context::ServiceContext;
 use crate::error::ApiError;
 use crate::proto::etcdserverpb::AlarmType;
@@ -70,7 +70,7 @@ impl ProbeKind {
     }
 
     /// Runs the checks and builds the response.
-    pub(super) async fn answer<B: Backend>(
+    pub(super) async fn answer<B: ApiBackend>(
         self,
         shared: &ServiceContext<B>,
         query: Option<&str>,
@@ -100,7 +100,7 @@ impl<'a> QueryString<'a> {
     }
 }
 
-async fn health<B: Backend>(shared: &ServiceContext<B>, query: QueryString<'_>) -> Response<Body> {
+async fn health<B: ApiBackend>(shared: &ServiceContext<B>, query: QueryString<'_>) -> Response<Body> {
     let serializable = query.values("serializable").any(|value| value == "true");
     let found = unhealthy(shared, query, serializable).await;
     shared.metrics.probes.note_health(found.is_none());
@@ -122,7 +122,7 @@ pub(super) fn answer(is_healthy: bool, reason: &str) -> Response<Body> {
 }
 
 /// Returns the reason why the member is unhealthy, using etcd's error text.
-async fn unhealthy<B: Backend>(
+async fn unhealthy<B: ApiBackend>(
     shared: &ServiceContext<B>,
     query: QueryString<'_>,
     serializable: bool,
@@ -151,7 +151,7 @@ async fn unhealthy<B: Backend>(
 }
 
 /// Returns why a member that was added as a voter does not vote.
-fn missing_vote<B: Backend>(shared: &ServiceContext<B>) -> Option<String> {
+fn missing_vote<B: ApiBackend>(shared: &ServiceContext<B>) -> Option<String> {
     shared
         .backend
         .awaits_vote()
@@ -165,12 +165,12 @@ fn missing_vote<B: Backend>(shared: &ServiceContext<B>) -> Option<String> {
 }
 
 /// Returns the disk problem that fails the readiness check, if any.
-fn disk_problem<B: Backend>(shared: &ServiceContext<B>) -> Option<HealthProblem> {
+fn disk_problem<B: ApiBackend>(shared: &ServiceContext<B>) -> Option<HealthProblem> {
     let health = shared.backend.health();
     health.problem.filter(|_| !health.is_ready())
 }
 
-async fn probe<B: Backend>(
+async fn probe<B: ApiBackend>(
     shared: &ServiceContext<B>,
     kind: &str,
     checks: &[ProbeCheck],
@@ -237,7 +237,7 @@ impl ProbeCheck {
     }
 
     /// Runs the check, and returns the reason if it fails.
-    async fn look<B: Backend>(self, shared: &ServiceContext<B>) -> Result<(), String> {
+    async fn look<B: ApiBackend>(self, shared: &ServiceContext<B>) -> Result<(), String> {
         let text = |error: ApiError| error.code_and_text().1.to_owned();
         match self {
             Self::NotStopping if shared.backend.is_stopping() => Err("the member is stopping".to_owned()),

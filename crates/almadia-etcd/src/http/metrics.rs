@@ -1,6 +1,6 @@
 //! Serves `/metrics` for the API layer, the member and any additional sources.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::ServiceContext;
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb::AlarmType;
@@ -10,11 +10,11 @@ use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Response, header};
 
 /// Returns the response to a scrape.
-pub(super) fn respond<B: Backend>(shared: &ServiceContext<B>) -> Response<Body> {
+pub(super) fn respond<B: ApiBackend>(shared: &ServiceContext<B>) -> Response<Body> {
     response(collect(shared))
 }
 
-pub(crate) fn collect<B: Backend>(shared: &ServiceContext<B>) -> MetricsWriter {
+pub(crate) fn collect<B: ApiBackend>(shared: &ServiceContext<B>) -> MetricsWriter {
     let mut writer = MetricsWriter::default();
     shared.metrics.write_edge(&mut writer);
     write_connections(shared, &mut writer);
@@ -48,7 +48,7 @@ fn response(writer: MetricsWriter) -> Response<Body> {
 }
 
 #[rustfmt::skip] // One metric a line.
-fn write_connections<B: Backend>(shared: &ServiceContext<B>, writer: &mut MetricsWriter) {
+fn write_connections<B: ApiBackend>(shared: &ServiceContext<B>, writer: &mut MetricsWriter) {
     let ((received, sent), (requests, busiest)) = (shared.connections.bytes(), shared.connections.requests());
     writer.counter("etcd_network_client_grpc_received_bytes_total", "The total number of bytes received from clients.", received);
     writer.counter("etcd_network_client_grpc_sent_bytes_total", "The total number of bytes sent to clients.", sent);
@@ -58,7 +58,7 @@ fn write_connections<B: Backend>(shared: &ServiceContext<B>, writer: &mut Metric
 
 /// Writes the member's metrics, and the etcd version and alarms that only the API layer knows.
 #[rustfmt::skip] // One metric a line.
-fn write_member<B: Backend>(shared: &ServiceContext<B>, writer: &mut MetricsWriter) {
+fn write_member<B: ApiBackend>(shared: &ServiceContext<B>, writer: &mut MetricsWriter) {
     shared.backend.write_metrics(writer);
     let version = shared.config.version.as_str();
     let cluster_version = version.rsplit_once('.').map_or(version, |(start, _)| start);

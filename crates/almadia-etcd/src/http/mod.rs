@@ -15,7 +15,7 @@ mod responses;
 mod routes;
 pub(crate) mod startup;
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::ServiceContext;
 use crate::services::maintenance::cluster_version;
 use crate::transport::connection_info::ServedProtocols;
@@ -39,7 +39,7 @@ pub(crate) type GrpcResponse = Pin<Box<dyn Future<Output = Response<Body>> + Sen
 pub(crate) type GrpcHandler<B> = fn(Arc<ServiceContext<B>>, Request<Body>) -> GrpcResponse;
 
 /// Serves a non-gRPC request.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: Arc<ServiceContext<B>>,
     served: ServedProtocols,
     request: Request<Body>,
@@ -74,7 +74,7 @@ pub(crate) async fn serve<B: Backend>(
     response
 }
 
-async fn answer<B: Backend>(
+async fn answer<B: ApiBackend>(
     shared: Arc<ServiceContext<B>>,
     parts: Parts,
     body: Body,
@@ -116,7 +116,7 @@ impl MonitoringEndpoint {
         matches!(self, Self::Metrics | Self::Health(_))
     }
 
-    async fn show<B: Backend>(self, shared: &ServiceContext<B>, parts: &Parts) -> Response<Body> {
+    async fn show<B: ApiBackend>(self, shared: &ServiceContext<B>, parts: &Parts) -> Response<Body> {
         if parts.method != Method::GET {
             return only_get();
         }
@@ -186,7 +186,7 @@ impl HttpBody for FullBody {
 }
 
 /// Serves `/version`, which reports the emulated etcd release. Clients request it first.
-fn version<B: Backend>(shared: &ServiceContext<B>) -> Response<Body> {
+fn version<B: ApiBackend>(shared: &ServiceContext<B>) -> Response<Body> {
     let downgrade_target = shared.backend.downgrade_target();
     let version = cluster_version(&downgrade_target, &shared.config);
     json_response(StatusCode::OK, version_json(&shared.config.version, version))
@@ -203,7 +203,7 @@ pub(crate) fn version_json(server: &str, cluster: &str) -> String {
 }
 
 /// Serves `/debug/vars`: the Raft status under etcd's variable name. etcd's Go memory statistics are omitted.
-fn vars<B: Backend>(shared: &ServiceContext<B>) -> Response<Body> {
+fn vars<B: ApiBackend>(shared: &ServiceContext<B>) -> Response<Body> {
     let status = shared.backend.raft_status();
     let state = if status.is_leader {
         "StateLeader"

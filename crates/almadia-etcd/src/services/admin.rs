@@ -2,7 +2,7 @@
 //!
 //! Used by `almadia log`, `slow`, `status`, `migrate` and `fault`.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::proto::almadia_v1 as pb;
 use crate::services::faults;
@@ -20,7 +20,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -42,7 +42,7 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 /// Returns a page of this member's log. Entries after the commit index may still change.
-pub(crate) async fn log<B: Backend>(
+pub(crate) async fn log<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::LogRequest,
@@ -69,7 +69,7 @@ pub(crate) async fn log<B: Backend>(
 }
 
 /// Returns the leader's view of the cluster. Requires permission to list the members.
-pub(crate) async fn cluster<B: Backend>(
+pub(crate) async fn cluster<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::ClusterRequest,
@@ -77,7 +77,7 @@ pub(crate) async fn cluster<B: Backend>(
     let permit = shared
         .permit(&caller, Freshness::CurrentAuth, RequiredPermission::User)
         .await?;
-    let survey = request_trace::on_leader(shared.backend.survey(&permit)).await;
+    let survey = request_trace::on_leader(shared.backend.cluster_status(&permit)).await;
     let survey = survey.map_err(|error| Status::unavailable(error.to_string()))?;
     let member = |one: MemberStatus| pb::ClusterMember {
         member_id: one.member,
@@ -97,7 +97,7 @@ pub(crate) async fn cluster<B: Backend>(
 }
 
 /// Returns this member's recent slow requests and their counts by cause.
-pub(crate) async fn slow<B: Backend>(
+pub(crate) async fn slow<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::SlowRequest,
@@ -118,7 +118,7 @@ pub(crate) async fn slow<B: Backend>(
 }
 
 /// Proposes a step of an import.
-async fn import<B: Backend>(
+async fn import<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::ImportRequest,
@@ -161,7 +161,7 @@ async fn import<B: Backend>(
     })
 }
 
-async fn report_backup<B: Backend>(
+async fn report_backup<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     result: pb::ReportBackupRequest,

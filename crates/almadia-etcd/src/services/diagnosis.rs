@@ -1,6 +1,6 @@
 //! Serves Almadia's Diagnosis service, for `almadia doctor` and the console.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MemberQuery, MethodResponse, ServiceContext};
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::ProstResponse;
@@ -13,7 +13,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -25,7 +25,7 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 /// Returns the facts of this member, followed by those of its peers if requested.
-pub(crate) async fn inspect<B: Backend>(
+pub(crate) async fn inspect<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::InspectRequest,

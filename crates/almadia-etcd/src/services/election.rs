@@ -3,7 +3,7 @@
 //! The owner of the oldest key under the election's name is the leader, and the key holds the proclaimed value.
 //! Elections use the same queue as locks ([`crate::services::lock::queue`]).
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, GuardedWatches, MethodResponse, ServiceContext, WriteError};
 use crate::error::ApiError;
 use crate::messages::encode::RangeReply;
@@ -26,7 +26,7 @@ use tonic::codegen::http::Response;
 const PROCLAMATIONS_MAX: usize = 16;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -49,7 +49,7 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 /// Waits until the caller's lease is the leader. If the call ends otherwise, its key is deleted.
-async fn campaign<B: Backend>(
+async fn campaign<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::CampaignRequest,
@@ -76,7 +76,7 @@ async fn campaign<B: Backend>(
 }
 
 /// Updates a leader's value.
-async fn set<B: Backend>(
+async fn set<B: ApiBackend>(
     queue: &LockQueue<B>,
     key: &Bytes,
     created: i64,
@@ -102,7 +102,7 @@ async fn set<B: Backend>(
 }
 
 /// Sets the value if the caller is the leader.
-async fn proclaim<B: Backend>(
+async fn proclaim<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::ProclaimRequest,
@@ -122,7 +122,7 @@ async fn proclaim<B: Backend>(
 }
 
 /// Returns the current leader.
-async fn leader<B: Backend>(
+async fn leader<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::LeaderRequest,
@@ -134,7 +134,7 @@ async fn leader<B: Backend>(
 }
 
 /// Gives up leadership. Has no effect if the caller is no longer the leader.
-async fn resign<B: Backend>(
+async fn resign<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::ResignRequest,
@@ -153,7 +153,7 @@ async fn resign<B: Backend>(
 }
 
 /// Streams every change of the leader or its value.
-async fn observe<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
+async fn observe<B: ApiBackend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
     let caller = call.caller();
     let wants_leader = call.wants_leader();
     if let Some(error) = shared.refuses_streams() {
@@ -185,7 +185,7 @@ struct ElectionObserver<B> {
     give: mpsc::Sender<Result<RangeReply, Status>>,
 }
 
-impl<B: Backend> ElectionObserver<B> {
+impl<B: ApiBackend> ElectionObserver<B> {
     /// Runs until an error occurs.
     async fn run(&self) -> Result<std::convert::Infallible, ApiError> {
         loop {

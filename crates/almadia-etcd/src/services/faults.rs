@@ -3,7 +3,7 @@
 //! This can break the quorum, so it requires `--enable-fault-injection` and, if auth is enabled, the root role. The
 //! binary's [`FaultSwitch`] injects the faults.
 
-use crate::backend::{Backend, FaultSwitch, IsolatedPeers};
+use crate::backend::{ApiBackend, FaultSwitch, IsolatedPeers};
 use crate::context::{Caller, MethodResponse, RootPermit, ServiceContext};
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::ProstResponse;
@@ -27,7 +27,7 @@ pub(crate) const CUT_OFF: &str = "cut off from peers by fault injection";
 type FaultsResult = Result<MethodResponse<ProstResponse<pb::FaultsResponse>>, Status>;
 
 /// Isolates this member from its peers.
-pub(crate) async fn isolate<B: Backend>(
+pub(crate) async fn isolate<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::IsolateRequest,
@@ -69,7 +69,7 @@ pub(crate) async fn isolate<B: Backend>(
 }
 
 /// Reverts [`isolate`].
-pub(crate) async fn heal<B: Backend>(
+pub(crate) async fn heal<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::HealRequest,
@@ -80,7 +80,7 @@ pub(crate) async fn heal<B: Backend>(
 }
 
 /// Returns the state of fault injection. Requires root, because it lists the member's peers.
-pub(crate) async fn faults<B: Backend>(
+pub(crate) async fn faults<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::FaultsRequest,
@@ -90,7 +90,7 @@ pub(crate) async fn faults<B: Backend>(
 }
 
 /// Kills this member's process.
-pub(crate) async fn crash<B: Backend>(
+pub(crate) async fn crash<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::CrashRequest,
@@ -101,7 +101,7 @@ pub(crate) async fn crash<B: Backend>(
 }
 
 /// Returns the fault injector, or an error if fault injection is disabled.
-fn switch<'a, B: Backend>(
+fn switch<'a, B: ApiBackend>(
     shared: &'a ServiceContext<B>,
     root: &RootPermit,
 ) -> Result<&'a dyn FaultSwitch, Status> {
@@ -112,7 +112,7 @@ fn switch<'a, B: Backend>(
     })
 }
 
-fn answer<B: Backend>(
+fn answer<B: ApiBackend>(
     shared: &ServiceContext<B>,
     root: &RootPermit,
 ) -> MethodResponse<ProstResponse<pb::FaultsResponse>> {

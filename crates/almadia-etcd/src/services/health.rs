@@ -2,7 +2,7 @@
 //!
 //! The empty service name, the only one in etcd, requires a leader and a working disk. `liveness` requires neither.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::grpc_health_v1 as pb;
@@ -26,7 +26,7 @@ const LOOK: Duration = Duration::from_secs(1);
 const LIVENESS: &str = "liveness";
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -38,7 +38,7 @@ pub(crate) async fn serve<B: Backend>(
     }
 }
 
-async fn check<B: Backend>(
+async fn check<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     _caller: Caller,
     request: pb::HealthCheckRequest,
@@ -49,7 +49,7 @@ async fn check<B: Backend>(
     }
 }
 
-async fn watch<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
+async fn watch<B: ApiBackend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
     let request: pb::HealthCheckRequest = match call.message(shared).await {
         Ok(request) => request,
         Err(status) => return status.into_http(),
@@ -66,7 +66,7 @@ async fn watch<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Respo
     })
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     fn serving(&self, service: &str) -> ServingStatus {
         match service {
             "" if self.backend.awaits_vote() => ServingStatus::NotServing,
@@ -94,7 +94,7 @@ struct HealthWatch<B> {
     is_over: bool,
 }
 
-impl<B: Backend> Stream for HealthWatch<B> {
+impl<B: ApiBackend> Stream for HealthWatch<B> {
     type Item = Result<ProstResponse<pb::HealthCheckResponse>, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -1,6 +1,6 @@
 //! Serves the KV service: reads from a view, writes through the log.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{
     Call, Caller, MethodResponse, ReadEstimate, ReadRequest, ServiceContext, read_freshness,
 };
@@ -25,7 +25,7 @@ use tonic::codegen::http::Response;
 
 /// Dispatches a call. Each method's future is boxed separately, so that a get does not pay for the size of a
 /// transaction's future.
-pub(crate) fn serve<'a, B: Backend>(
+pub(crate) fn serve<'a, B: ApiBackend>(
     shared: &'a Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -43,7 +43,7 @@ pub(crate) fn serve<'a, B: Backend>(
 }
 
 /// Reads the keys of a range.
-pub(crate) async fn range<B: Backend>(
+pub(crate) async fn range<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::RangeRequest,
@@ -80,7 +80,7 @@ pub(crate) async fn range<B: Backend>(
 }
 
 /// Stores a value.
-pub(crate) async fn put<B: Backend>(
+pub(crate) async fn put<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::PutRequest,
@@ -111,7 +111,7 @@ pub(crate) async fn put<B: Backend>(
 }
 
 /// Removes the keys of a range.
-pub(crate) async fn delete_range<B: Backend>(
+pub(crate) async fn delete_range<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::DeleteRangeRequest,
@@ -143,7 +143,7 @@ pub(crate) async fn delete_range<B: Backend>(
 }
 
 /// Evaluates compares and executes one of two lists of operations.
-pub(crate) async fn txn<B: Backend>(
+pub(crate) async fn txn<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::TxnRequest,
@@ -196,7 +196,7 @@ pub(crate) async fn txn<B: Backend>(
 }
 
 /// Compacts the history up to a revision.
-pub(crate) async fn compact<B: Backend>(
+pub(crate) async fn compact<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::CompactionRequest,

@@ -2,7 +2,7 @@
 //!
 //! Only the leader knows how much time a lease has left; nothing is cached here.
 
-use crate::backend::{Backend, LeaderRequestError, TimeLeft};
+use crate::backend::{ApiBackend, LeaderRequestError, TimeLeft};
 use crate::context::Caller;
 use crate::context::WriteResult;
 use crate::context::{Call, MethodResponse, ServiceContext};
@@ -46,7 +46,7 @@ const OWN_RENEWALS_MAX: usize = 256;
 const LOANS_MAX: usize = 15;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -66,7 +66,7 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 /// Grants a lease; chooses a random ID if the client gives none.
-pub(crate) async fn grant<B: Backend>(
+pub(crate) async fn grant<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::LeaseGrantRequest,
@@ -95,7 +95,7 @@ pub(crate) async fn grant<B: Backend>(
 }
 
 /// Grants a lease. Also used by services that create leases internally.
-pub(crate) async fn write_grant<B: Backend>(
+pub(crate) async fn write_grant<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: &Caller,
     request: pb::LeaseGrantRequest,
@@ -125,7 +125,7 @@ pub(crate) async fn write_grant<B: Backend>(
 }
 
 /// Revokes a lease and deletes its keys.
-pub(crate) async fn revoke<B: Backend>(
+pub(crate) async fn revoke<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::LeaseRevokeRequest,
@@ -148,7 +148,7 @@ pub(crate) async fn revoke<B: Backend>(
 }
 
 /// Returns the remaining time of a lease, and its keys if requested.
-pub(crate) async fn time_to_live<B: Backend>(
+pub(crate) async fn time_to_live<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::LeaseTimeToLiveRequest,
@@ -193,7 +193,7 @@ pub(crate) async fn time_to_live<B: Backend>(
 }
 
 /// Copies the keys of a lease, once there is memory for them.
-async fn attached_keys<B: Backend>(
+async fn attached_keys<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: &Caller,
     view: AuthorizedView,
@@ -233,7 +233,7 @@ impl RepeatedElement for AttachedKey {
 }
 
 /// Returns all leases in expiry order. The caller must have read permission for every attached key.
-pub(crate) async fn leases<B: Backend>(
+pub(crate) async fn leases<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::LeaseLeasesRequest,
@@ -277,7 +277,7 @@ impl RepeatedElement for LeaseId {
     }
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// Awaits the leader's response within the request timeout.
     async fn in_time<T>(&self, answer: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
         let answer = tokio::time::timeout(self.config.request_timeout, answer);
@@ -347,7 +347,7 @@ impl From<LeaderRequestError> for ApiError {
 }
 
 /// Renews leases on a stream; responds in the order of the requests.
-fn keep_alive<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
+fn keep_alive<B: ApiBackend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
     let caller = Arc::new(shared.establish(call.caller()));
     let wants_leader = call.wants_leader();
     if let Some(error) = shared.refuses_streams() {
@@ -397,7 +397,7 @@ struct KeepAliveStream<B> {
     wake: WakeFlag,
 }
 
-impl<B: Backend> KeepAliveStream<B> {
+impl<B: ApiBackend> KeepAliveStream<B> {
     /// Reads requests until none is ready or the queue is full.
     fn take_requests(&mut self, context: &mut Context<'_>) {
         while self.make_room()
@@ -495,7 +495,7 @@ impl<B: Backend> KeepAliveStream<B> {
 
 type KeepAliveResponse = ProstResponse<pb::LeaseKeepAliveResponse>;
 
-impl<B: Backend> Stream for KeepAliveStream<B> {
+impl<B: ApiBackend> Stream for KeepAliveStream<B> {
     type Item = Result<KeepAliveResponse, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

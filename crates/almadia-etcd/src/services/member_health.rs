@@ -1,6 +1,6 @@
 //! Serves Almadia's MemberHealth service, which `almadia status` calls.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::ProstResponse;
@@ -12,7 +12,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -24,7 +24,7 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 /// Returns this member's health. Like etcd's Status, it is available to every user.
-async fn get<B: Backend>(
+async fn get<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::MemberHealthRequest,

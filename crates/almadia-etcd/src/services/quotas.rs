@@ -1,6 +1,6 @@
 //! Serves Almadia's Quotas service: sets, deletes and lists quotas, for root only.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::messages::translate;
 use crate::proto::almadia_v1 as pb;
@@ -16,7 +16,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -30,7 +30,7 @@ pub(crate) async fn serve<B: Backend>(
     })
 }
 
-async fn set<B: Backend>(
+async fn set<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::QuotaSetRequest,
@@ -58,7 +58,7 @@ async fn set<B: Backend>(
     })
 }
 
-async fn delete<B: Backend>(
+async fn delete<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::QuotaDeleteRequest,
@@ -85,7 +85,7 @@ async fn delete<B: Backend>(
 }
 
 /// Returns all quotas with their usage. The read is linearizable, because clients change a quota based on it.
-pub(crate) async fn list<B: Backend>(
+pub(crate) async fn list<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::QuotaListRequest,

@@ -4,7 +4,7 @@
 //! gets an error if its revision is compacted, as in etcd. Only results that are not sorted by key are buffered, within
 //! the budget for large responses.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, ReadRequest, ServiceContext, read_freshness};
 use crate::error::ApiError;
 use crate::messages::check;
@@ -43,7 +43,7 @@ const KEYS_MAX: i64 = SMALL_KEYS_MAX as i64;
 const LOADED_BYTES_MAX: u64 = 256 * 1024;
 
 /// Serves a RangeStream call.
-pub(crate) async fn serve<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
+pub(crate) async fn serve<B: ApiBackend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
     let caller = call.caller();
     let begun = async {
         let request: pb::RangeRequest = call.message(shared).await?;
@@ -137,7 +137,7 @@ struct SortedResults {
 
 impl SortedResults {
     /// Reads all results. Also returns the view that was used, which is refreshed after a long wait.
-    async fn read<B: Backend>(
+    async fn read<B: ApiBackend>(
         shared: &ServiceContext<B>,
         caller: &Caller,
         view: AuthorizedView,
@@ -194,7 +194,7 @@ struct RangeChunks<B> {
     is_over: bool,
 }
 
-impl<B: Backend> RangeChunks<B> {
+impl<B: ApiBackend> RangeChunks<B> {
     /// Truncates a chunk to about the target size, keeping at least one key. Sizes are known only after the read.
     fn cut(&mut self, answer: &mut RangeResult) {
         let bytes_max = 2 * self.shared.config.request_bytes_max;
@@ -268,7 +268,7 @@ impl<B: Backend> RangeChunks<B> {
     }
 }
 
-impl<B: Backend> Stream for RangeChunks<B> {
+impl<B: ApiBackend> Stream for RangeChunks<B> {
     type Item = Result<RangeChunk, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -2,7 +2,7 @@
 //!
 //! The descriptors are compiled into the binary.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::grpc_reflection_v1 as pb;
@@ -26,7 +26,7 @@ pub(crate) fn files() -> impl Iterator<Item = &'static [u8]> {
 }
 
 /// Dispatches a call; returns `None` for an unknown method. `v1alpha` uses the same messages.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,

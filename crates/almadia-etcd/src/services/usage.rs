@@ -2,7 +2,7 @@
 //!
 //! Both methods show the key names of all users, so they require root.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MethodResponse, ServiceContext, read_freshness};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
@@ -24,7 +24,7 @@ const ROWS_DEFAULT: usize = 50;
 const ROWS_MAX: usize = 100_000;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -38,7 +38,7 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 /// Returns key counts and sizes by prefix. A member without a leader reports its own state.
-pub(crate) async fn disk_usage<B: Backend>(
+pub(crate) async fn disk_usage<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::DiskUsageRequest,
@@ -74,7 +74,7 @@ pub(crate) async fn disk_usage<B: Backend>(
 }
 
 /// Returns the busiest prefixes, keys and clients of this member in the last few seconds.
-pub(crate) async fn top<B: Backend>(
+pub(crate) async fn top<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::TopRequest,

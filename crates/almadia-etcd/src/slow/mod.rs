@@ -12,7 +12,7 @@ mod write_stages;
 pub use parts::{PARTS, Part, Parts, in_words};
 pub(crate) use write_stages::{WRITE_STAGES, stage_times};
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::metrics::SlowCounters;
 use bytes::Bytes;
 use request_trace::RequestTrace;
@@ -124,7 +124,7 @@ pub(crate) struct CompletedRequest {
 }
 
 /// Keeps timing a request until the client has read the response, if the request is slow or the response is large.
-pub(crate) fn follow<B: Backend>(
+pub(crate) fn follow<B: ApiBackend>(
     log: &Arc<SlowLog>,
     backend: &Arc<B>,
     answered: CompletedRequest,
@@ -162,7 +162,7 @@ pub(crate) fn follow<B: Backend>(
 }
 
 impl CompletedRequest {
-    fn end<B: Backend>(self, log: &SlowLog, backend: &B, failed: bool) {
+    fn end<B: ApiBackend>(self, log: &SlowLog, backend: &B, failed: bool) {
         let ended = Instant::now();
         let took = ended.duration_since(self.begun);
         if !log.is_slow(took.saturating_sub(self.trace.hashing)) {
@@ -206,7 +206,7 @@ fn shown(key: &[u8]) -> String {
 }
 
 /// The body of a traced response; the request ends when it is dropped.
-struct TracedBody<B: Backend> {
+struct TracedBody<B: ApiBackend> {
     body: Body,
     log: Arc<SlowLog>,
     backend: Arc<B>,
@@ -214,7 +214,7 @@ struct TracedBody<B: Backend> {
     failed: bool,
 }
 
-impl<B: Backend> Drop for TracedBody<B> {
+impl<B: ApiBackend> Drop for TracedBody<B> {
     fn drop(&mut self) {
         if let Some(answered) = self.answered.take() {
             answered.end(&self.log, &*self.backend, self.failed);
@@ -222,7 +222,7 @@ impl<B: Backend> Drop for TracedBody<B> {
     }
 }
 
-impl<B: Backend> http_body::Body for TracedBody<B> {
+impl<B: ApiBackend> http_body::Body for TracedBody<B> {
     type Data = Bytes;
     type Error = Status;
 

@@ -13,6 +13,7 @@ mod maintenance;
 mod random;
 mod raw;
 mod reference_etcd;
+mod released;
 mod server;
 mod services;
 mod spans;

@@ -98,7 +98,7 @@ pub(crate) async fn confirmed_view(consensus: &Consensus) -> Option<Arc<View>> {
 
 /// Returns whether the encoded `author` of a forwarded request has the role `root`. The forwarding member has verified
 /// the user's token or certificate; if it considered authentication disabled, the author has no user.
-pub(crate) fn is_administrator(view: &View, author: &Bytes) -> bool {
+pub fn is_administrator(view: &View, author: &Bytes) -> bool {
     let Ok(author) = Author::decode(author.clone()) else {
         return false;
     };

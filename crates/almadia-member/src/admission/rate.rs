@@ -1,5 +1,6 @@
 //! Rate-limits writes per prefix with token buckets, using timestamps from the caller.
 
+use crate::request_error::RequestError;
 use almadia_command::Priority;
 use almadia_pacing::TokenBucket;
 use bytes::Bytes;
@@ -40,7 +41,12 @@ impl RateLimiter {
     /// Charges all prefixes if each has at least one token, and otherwise none. A large transaction may overdraw.
     ///
     /// High-priority writes compete only with each other, but also drain the shared bucket to enforce the total rate.
-    pub(super) fn take(&mut self, charges: &[RateCharge<'_>], priority: Priority, now: Instant) -> bool {
+    pub(super) fn take(
+        &mut self,
+        charges: &[RateCharge<'_>],
+        priority: Priority,
+        now: Instant,
+    ) -> Result<(), RequestError> {
         let has_token = |charge: &RateCharge<'_>| {
             let bucket = self.bucket(charge, now);
             let tokens = match priority {
@@ -49,8 +55,12 @@ impl RateLimiter {
             };
             charge.writes_per_second > 0 && tokens.has(time_of(1, charge), now)
         };
-        if !charges.iter().all(has_token) {
-            return false;
+        let exceeded = charges.iter().filter(|charge| !has_token(charge));
+        if let Some(charge) = exceeded.min_by_key(|charge| charge.writes_per_second) {
+            return Err(RequestError::RateLimited {
+                prefix: charge.prefix.clone(),
+                writes_per_second: charge.writes_per_second,
+            });
         }
         if self.buckets.len() >= BUCKETS_MAX {
             self.buckets.retain(|_, bucket| !bucket.all.is_full(now));
@@ -63,7 +73,7 @@ impl RateLimiter {
             }
             self.buckets.insert(charge.prefix.clone(), bucket);
         }
-        true
+        Ok(())
     }
 
     /// Returns the prefix's bucket, or a full one if its rate has changed.
@@ -99,7 +109,7 @@ mod tests {
 
     fn admitted(limiter: &mut RateLimiter, charges: &[RateCharge<'_>], now: Instant) -> usize {
         (0..1000)
-            .filter(|_| limiter.take(charges, Priority::Normal, now))
+            .filter(|_| limiter.take(charges, Priority::Normal, now).is_ok())
             .count()
     }
 
@@ -121,8 +131,11 @@ mod tests {
             let (mut limiter, start, mut total) = (RateLimiter::default(), Instant::now(), 0);
             for now in (0..100).map(|seconds| start + Duration::from_secs(seconds)) {
                 let flood = admitted(&mut limiter, &[charge(&OUTER, 10, flood_writes)], now);
-                let passed =
-                    (0..heartbeats).filter(|_| limiter.take(&[charge(&OUTER, 10, 1)], Priority::High, now));
+                let passed = (0..heartbeats).filter(|_| {
+                    limiter
+                        .take(&[charge(&OUTER, 10, 1)], Priority::High, now)
+                        .is_ok()
+                });
                 assert_eq!(passed.count(), expected);
                 total += flood as u64 * flood_writes + expected as u64;
             }

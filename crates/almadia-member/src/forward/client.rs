@@ -10,7 +10,8 @@
 use super::wire::{
     self, ForwardReply, ForwardRequest, NumberedMessage, Propose, ToFollower, ToLeader, WireProposal,
 };
-use crate::waiters::{ProposalWaiters, Rejection};
+use crate::request_error::RequestError;
+use crate::waiters::ProposalWaiters;
 use almadia_command::{LogIndex, MemberId, Proposal, Term, Ticket};
 use almadia_consensus::{Consensus, Lane, LeaderState, PeerAddress, PeerNetwork, Pipe};
 use bytes::Bytes;
@@ -129,7 +130,7 @@ impl ForwardClient {
         if let ForwardMessage::Propose(_, proposals) = message {
             for ticket in proposals.iter().map(Proposal::ticket) {
                 if self.sent.is_none_or(|sent| ticket > sent) {
-                    self.waiters.refused(ticket, Rejection::NotLeader);
+                    self.waiters.refused(ticket, RequestError::NoLeader);
                 }
             }
         }

@@ -58,6 +58,10 @@ fn replies() -> Vec<Bytes> {
         no_space: true,
         rate_limited: false,
         is_final: true,
+        shortage: 3,
+        prefix: Some(Bytes::from_static(b"p")),
+        limit: Some(7),
+        tombstone_bytes: Some(9),
     };
     let kind = Some(LeaderResponseKind::KeptAlive(KeepAliveResults {
         ttls: vec![60, -1],

@@ -11,11 +11,12 @@ use super::wire::{
     ToLeader,
 };
 use crate::admission::Admission;
+use crate::gate::BatchSize;
 use crate::leader::{LeaderRequest, LeaderRequestKind, LeaderResponse, LeaderResponseKind, LeaderService};
 use crate::maintenance::send_records;
 use crate::member::Inner;
 use crate::overview;
-use crate::waiters::Rejection;
+use crate::request_error::RequestError;
 use almadia_command::{COMMANDS_VERSION, MemberId, Proposal, Term, Ticket};
 use almadia_consensus::{Consensus, Pipe, RejectionSink};
 use bytes::Bytes;
@@ -48,14 +49,14 @@ struct TermTickets {
 #[derive(Debug, Default)]
 struct FollowerTickets {
     highest: Option<Ticket>,
-    refused: BTreeMap<Ticket, Rejection>,
+    refused: BTreeMap<Ticket, RequestError>,
 }
 
 /// A batch of proposals, split into those to append and those to reject.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct ClassifiedProposals {
     append: Vec<Proposal>,
-    reject: Vec<(Ticket, Rejection)>,
+    reject: Vec<(Ticket, RequestError)>,
 }
 
 impl AcceptedTickets {
@@ -66,7 +67,7 @@ impl AcceptedTickets {
         if term < state.term {
             classified.reject = proposals
                 .iter()
-                .map(|proposal| (proposal.ticket(), Rejection::NotLeader))
+                .map(|proposal| (proposal.ticket(), RequestError::NoLeader))
                 .collect();
             return classified;
         }
@@ -83,7 +84,7 @@ impl AcceptedTickets {
                 accepted.highest = Some(ticket);
                 classified.append.push(proposal);
             } else if let Some(rejection) = accepted.refused.get(&ticket) {
-                classified.reject.push((ticket, *rejection));
+                classified.reject.push((ticket, rejection.clone()));
             }
         }
         classified
@@ -103,11 +104,11 @@ impl AcceptedTickets {
 
     /// Records a rejection and reports it on all pipes of the follower. The pipe that carried the proposal may have
     /// broken since, and the copy on the next pipe was then dropped as a duplicate.
-    fn record_rejection(&self, from: MemberId, term: Term, ticket: Ticket, rejection: Rejection) {
+    fn record_rejection(&self, from: MemberId, term: Term, ticket: Ticket, rejection: RequestError) {
         let mut state = lock(&self.state);
         if state.term == term {
             let accepted = state.followers.entry((from, ticket.life())).or_default();
-            accepted.refused.insert(ticket, rejection);
+            accepted.refused.insert(ticket, rejection.clone());
             if accepted.refused.len() > REJECTED_MAX {
                 accepted.refused.pop_first();
             }
@@ -116,7 +117,7 @@ impl AcceptedTickets {
         let outboxes = lock(&self.outboxes);
         let of_follower = outboxes.iter().filter(|(follower, _)| *follower == from);
         for outbox in of_follower.filter_map(|(_, outbox)| outbox.upgrade()) {
-            outbox.push(term, ticket, rejection);
+            outbox.push(term, ticket, rejection.clone());
         }
     }
 }
@@ -131,29 +132,32 @@ struct FollowerRejections {
 impl RejectionSink for FollowerRejections {
     fn refused(&self, ticket: Ticket) {
         self.accepted
-            .record_rejection(self.from, self.term, ticket, Rejection::NotLeader);
+            .record_rejection(self.from, self.term, ticket, RequestError::NoLeader);
     }
 }
 
-/// Batches the rejections for one pipe. Beyond [`REJECTED_MAX`] of one kind, the pipe is stalled and gets no more.
+/// Batches the rejections for one pipe. Beyond [`REJECTED_MAX`], the pipe is stalled and gets no more.
 #[derive(Debug, Default)]
 struct RejectionOutbox {
-    refused: Mutex<BTreeMap<(Term, Rejection), Vec<u64>>>,
+    refused: Mutex<Vec<(Term, Ticket, RequestError)>>,
     filled: Notify,
 }
 
 impl RejectionOutbox {
-    fn push(&self, term: Term, ticket: Ticket, rejection: Rejection) {
+    fn push(&self, term: Term, ticket: Ticket, rejection: RequestError) {
         let mut refused = lock(&self.refused);
-        let tickets = refused.entry((term, rejection)).or_default();
-        if tickets.len() < REJECTED_MAX {
-            tickets.push(ticket.0);
+        if refused.len() < REJECTED_MAX {
+            refused.push((term, ticket, rejection));
         }
         self.filled.notify_one();
     }
 
-    fn take(&self) -> BTreeMap<(Term, Rejection), Vec<u64>> {
-        std::mem::take(&mut lock(&self.refused))
+    fn take(&self) -> BTreeMap<(Term, RequestError), Vec<u64>> {
+        let mut grouped = BTreeMap::<_, Vec<_>>::new();
+        for (term, ticket, rejection) in std::mem::take(&mut *lock(&self.refused)) {
+            grouped.entry((term, rejection)).or_default().push(ticket.0);
+        }
+        grouped
     }
 }
 
@@ -293,8 +297,9 @@ impl ForwardSession {
             self.outbox.push(term, ticket, rejection);
         }
         let (mut append, view) = (classified.append, self.consensus.view());
+        let state = self.admission.gate().state();
         append.retain(|proposal| {
-            let Err(rejection) = self.admission.admit_forwarded(proposal, &view) else {
+            let Err(rejection) = self.admission.admit_forwarded(&state, proposal, &view) else {
                 return true;
             };
             self.accepted
@@ -303,10 +308,14 @@ impl ForwardSession {
         });
         drop(view);
         // The proposals enter the log before the rejections are sent: when the connection breaks in between, the log has what was accepted.
-        let log_bytes = append.iter().map(|it| it.bytes().len() as u64).sum();
+        let batch = BatchSize {
+            log_bytes: append.iter().map(|it| it.bytes().len() as u64).sum(),
+            // The follower has charged the batch to its own backlog.
+            backlog_bytes: 0,
+        };
         self.consensus.submit(append, term, &rejections).await.ok()?;
         self.send_rejections().await?;
-        if let Some(until) = self.admission.gate().allowance().pace(log_bytes) {
+        if let Some(until) = self.admission.gate().pace(batch, &self.consensus) {
             tokio::time::sleep_until(until).await;
         }
         Some(())
@@ -390,9 +399,9 @@ mod tests {
     fn rejection_is_repeated_for_resent_proposal() {
         let accepted = AcceptedTickets::default();
         accepted.classify(MemberId(2), Term(1), proposals(&[5, 6]));
-        accepted.record_rejection(MemberId(2), Term(1), Ticket(5), Rejection::RateLimit);
+        accepted.record_rejection(MemberId(2), Term(1), Ticket(5), RequestError::Busy);
         let again = accepted.classify(MemberId(2), Term(1), proposals(&[5, 6]));
-        assert_eq!(again.reject, vec![(Ticket(5), Rejection::RateLimit)]);
+        assert_eq!(again.reject, vec![(Ticket(5), RequestError::Busy)]);
         assert!(again.append.is_empty());
     }
 
@@ -406,10 +415,10 @@ mod tests {
             outbox
         });
         drop(broken);
-        accepted.record_rejection(MemberId(2), Term(1), Ticket(5), Rejection::NotLeader);
+        accepted.record_rejection(MemberId(2), Term(1), Ticket(5), RequestError::NoLeader);
         assert_eq!(
             next.take(),
-            BTreeMap::from([((Term(1), Rejection::NotLeader), vec![5])])
+            BTreeMap::from([((Term(1), RequestError::NoLeader), vec![5])])
         );
         assert!(other.take().is_empty());
     }
@@ -479,7 +488,7 @@ mod tests {
             late,
             ClassifiedProposals {
                 append: vec![],
-                reject: vec![(Ticket(6), Rejection::NotLeader)]
+                reject: vec![(Ticket(6), RequestError::NoLeader)]
             }
         );
         assert!(

@@ -4,7 +4,7 @@
 //! back, because the follower computes them when it applies the entries.
 
 use crate::leader::{LeaderRequest, LeaderRequestKind, LeaderResponse, LeaderResponseKind};
-use crate::waiters::Rejection;
+use crate::request_error::{RequestError, Shortage};
 use almadia_consensus::Pipe;
 use bytes::Bytes;
 use prost::Message;
@@ -90,7 +90,7 @@ pub enum ForwardReply {
 pub struct RejectedTickets {
     #[prost(uint64, repeated, tag = "1")]
     pub tickets: Vec<u64>,
-    /// Rejected because the leader's disk is nearly full. If no flag is set, the sender is not that term's leader.
+    /// Rejected for lack of space or memory on the leader. If no flag is set, the sender is not that term's leader.
     #[prost(bool, tag = "2")]
     pub no_space: bool,
     /// Rejected by a prefix rate limit. Rate limits require cluster version 3, so all receivers support this field.
@@ -99,25 +99,60 @@ pub struct RejectedTickets {
     /// No copy that was sent on another connection was appended either. Older releases never set this.
     #[prost(bool, tag = "4")]
     pub is_final: bool,
+    /// The resource that is short. Older releases neither set nor read this field and the following ones.
+    #[prost(enumeration = "Shortage", tag = "5")]
+    pub shortage: i32,
+    /// The prefix whose priority or rate limit applies.
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    pub prefix: Option<Bytes>,
+    /// The exceeded limit: writes per second, bytes of tombstones, or copied bytes.
+    #[prost(uint64, optional, tag = "7")]
+    pub limit: Option<u64>,
+    /// The size of the tombstones of a deletion that does not fit.
+    #[prost(uint64, optional, tag = "8")]
+    pub tombstone_bytes: Option<u64>,
 }
 
 impl RejectedTickets {
     /// Creates a list of tickets that were rejected for the same reason.
-    pub fn new(tickets: Vec<u64>, rejection: Rejection, is_final: bool) -> Self {
-        Self {
+    pub fn new(tickets: Vec<u64>, rejection: RequestError, is_final: bool) -> Self {
+        let rate_limited = matches!(rejection, RequestError::RateLimited { .. });
+        let mut wire = Self {
             tickets,
-            no_space: rejection == Rejection::NoSpace,
-            rate_limited: rejection == Rejection::RateLimit,
+            no_space: !rate_limited && rejection != RequestError::NoLeader,
+            rate_limited,
             is_final,
+            ..Self::default()
+        };
+        match rejection {
+            RequestError::NoSpace(shortage) => wire.set_shortage(shortage),
+            RequestError::LowPriority { prefix } => wire.prefix = Some(prefix),
+            RequestError::CopiesTooMuch { bytes_max } => wire.limit = Some(bytes_max),
+            RequestError::DeletesTooMuch { bytes, bytes_max } => {
+                (wire.tombstone_bytes, wire.limit) = (Some(bytes), Some(bytes_max));
+            }
+            RequestError::RateLimited {
+                prefix,
+                writes_per_second,
+            } => (wire.prefix, wire.limit) = (Some(prefix), Some(writes_per_second)),
+            _ => {}
         }
+        wire
     }
 
-    /// Decodes the rejection reason from the flags.
-    pub fn rejection(&self) -> Rejection {
-        match (self.no_space, self.rate_limited) {
-            (true, _) => Rejection::NoSpace,
-            (false, true) => Rejection::RateLimit,
-            (false, false) => Rejection::NotLeader,
+    /// Decodes the reason for the rejection.
+    pub fn rejection(&self) -> RequestError {
+        match (self.prefix.clone(), self.limit, self.tombstone_bytes) {
+            (Some(prefix), Some(writes_per_second), _) if self.rate_limited => RequestError::RateLimited {
+                prefix,
+                writes_per_second,
+            },
+            _ if self.rate_limited => RequestError::Busy,
+            _ if !self.no_space => RequestError::NoLeader,
+            (Some(prefix), ..) => RequestError::LowPriority { prefix },
+            (_, Some(bytes_max), Some(bytes)) => RequestError::DeletesTooMuch { bytes, bytes_max },
+            (_, Some(bytes_max), None) => RequestError::CopiesTooMuch { bytes_max },
+            (None, None, _) => RequestError::NoSpace(self.shortage()),
         }
     }
 }
@@ -188,6 +223,44 @@ mod tests {
             encode(&ToLeader { request, term: 3 }).as_ref(),
             b"\x10\x07\x20\x03"
         );
+    }
+
+    /// Each case has what a follower decodes if either side is of a release without the causes.
+    #[test]
+    fn rejection_keeps_its_cause_and_its_flags_for_older_releases() {
+        use RequestError::{
+            Busy, CopiesTooMuch, DeletesTooMuch, LowPriority, NoLeader, NoSpace, RateLimited,
+        };
+        let (no_space, prefix) = (NoSpace(Shortage::Unknown), Bytes::from_static(b"p"));
+        let cases: [(_, &[u8], _); 6] = [
+            (NoLeader, b"", &NoLeader),
+            (NoSpace(Shortage::Memory), b"\x10\x01\x28\x02", &no_space),
+            (LowPriority { prefix: Bytes::new() }, b"\x10\x01\x32\0", &no_space),
+            (CopiesTooMuch { bytes_max: 0 }, b"\x10\x01\x38\0", &no_space),
+            (
+                DeletesTooMuch {
+                    bytes: 9,
+                    bytes_max: 7,
+                },
+                b"\x10\x01\x38\x07\x40\x09",
+                &no_space,
+            ),
+            (
+                RateLimited {
+                    prefix,
+                    writes_per_second: 5,
+                },
+                b"\x18\x01\x32\x01p\x38\x05",
+                &Busy,
+            ),
+        ];
+        for (rejection, golden, older) in cases {
+            let bytes = encode(&RejectedTickets::new(Vec::new(), rejection.clone(), false));
+            assert_eq!(bytes, golden);
+            let decoded = |bytes| decode::<RejectedTickets>(bytes).unwrap().rejection();
+            assert_eq!(decoded(bytes.slice(..bytes.len().min(2))), *older);
+            assert_eq!(decoded(bytes), rejection);
+        }
     }
 
     proptest! {

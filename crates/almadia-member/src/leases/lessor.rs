@@ -6,8 +6,8 @@
 
 use super::clock::{CONFIRM_INTERVAL, LeaseClock};
 use super::timers::{LeaseTimers, RenewalOutcome};
-use crate::member::ProposeError;
 use crate::proposer::ProposalQueue;
+use crate::request_error::RequestError;
 use almadia_command::planted::{Bug, Mutant, planted};
 use almadia_command::{
     Actor, Command, Kind, LeaseCheckpoint, LeaseId, LeaseRemaining, LeaseRevoke, LogIndex, Term,
@@ -449,7 +449,7 @@ async fn propose(proposals: &ProposalQueue, command: &Command) -> bool {
             }
         },
         // The member has stopped, so don't retry.
-        Err(ProposeError::Stopped) => true,
+        Err(RequestError::Stopped) => true,
         Err(_) => false,
     }
 }

@@ -40,16 +40,17 @@ impl Maintenance {
                 &replicated,
                 0,
             ))
-        } else if self.gate.is_disk_low() {
+        } else if self.disk_plan().is_low() {
             usual.max(retention.purgeable_when_full(usage, &replicated, self.wal.next_spare_bytes()))
         } else {
             usual
         };
         let repeated = self.consensus.repeated_transfer();
         let rate = repeated.and_then(|duration| retention.transfer_rate(usage, duration));
-        if self.gate.allowance().limit_log_rate(rate)
-            && let Some(bytes_per_second) = rate
-        {
+        let previous_rate = self
+            .gate
+            .update(|state| std::mem::replace(&mut state.log_bytes_per_second, rate));
+        if let (None, Some(bytes_per_second)) = (previous_rate, rate) {
             tracing::warn!(
                 bytes_per_second,
                 "limiting writes until a member has installed its snapshot, because the log would outgrow its volume. \

@@ -36,7 +36,7 @@ impl Maintenance {
         loop {
             let has_failed = self.consensus.has_checkpoint_failed();
             // While space is short, puts are rejected and the log's spare files come first.
-            if has_failed || !self.gate.is_disk_low() && self.consensus.view().needs_checkpoint() {
+            if has_failed || !self.disk_plan().is_low() && self.consensus.view().needs_checkpoint() {
                 self.consensus.checkpoint_backlog().await;
                 checkpointed.notify_one();
             } else if had_failed {

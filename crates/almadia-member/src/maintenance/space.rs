@@ -1,205 +1,167 @@
-//! Decides whether the volumes have enough free space for writes.
+//! Measures disk space, memory and the quota, publishes the admission state, and logs its changes.
 
-use crate::gate::DiskSpace;
-use almadia_disk::{Disk, DiskError, Space};
+use super::{FAST_CHECK_INTERVAL, Maintenance, SharedFiles, TICK};
+use crate::gate::{DiskPlan, SpaceDemand, Volumes, WriteAccess};
+use almadia_command::planted::Mutant;
+use almadia_disk::DiskError;
+use almadia_store::{View, ViewAges};
+use std::mem::replace;
+use std::time::Duration;
+use tokio::time::Instant;
 
-/// Number of WAL files that the headroom covers in addition to the prepared spares.
-const EXTRA_SPARE_FILES: u64 = 2;
+const MIB: u64 = 1 << 20;
 
-/// Minimum free space for accepting puts, capped at 5% of the volume size.
-const FREE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
+/// Interval between reports of the largest prefixes.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The space on the data and WAL volumes, which are the same unless `--wal-dir` is set.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Volumes {
-    pub(super) data: Space,
-    pub(super) wal: Space,
-    pub(super) is_shared: bool,
-}
+impl Maintenance {
+    /// Polls free disk space independently of slow maintenance work. Each check is one cheap system call.
+    ///
+    /// Commands admitted before the gate closes are still written: at most a full proposal queue, and in practice those
+    /// that arrive between two checks. They use the current segment, the preallocated spare files (2 or more), and
+    /// files that the WAL writer creates within the headroom. A follower must store everything that the leader accepts,
+    /// and the leader's disk may be larger, so the follower's WAL blocks once these files are full.
+    pub(super) async fn watch(&self, files: &SharedFiles) {
+        self.sizes
+            .quota_bytes
+            .set(self.limits.live_bytes_max.unwrap_or(0));
+        let (mut views, started_at) = (ViewAges::default(), Instant::now());
+        let (mut consumers, mut was_unknown, mut wal_waited) = (PrefixUsageLog::default(), false, false);
+        loop {
+            let (view, mut next) = (self.consensus.view(), self.gate.state());
+            let view_age = views.sample(&view, started_at.elapsed());
+            self.sizes.oldest_view_age_s.set(view_age.as_secs());
+            let has_margin = self
+                .limits
+                .check(&mut next, view.sizes().live_bytes, self.index_usage(&view));
+            let (volumes, demand, previous) =
+                (self.read_volumes(&view), self.demand(&view, files), next.disk);
+            let plan = match volumes {
+                Ok(volumes) => previous.next(volumes, demand),
+                Err(_) => previous.unmeasured(),
+            };
+            let access = self.gate.update(|state| {
+                (state.disk, state.has_reserve) = (plan, demand.has_reserve);
+                (state.memory, state.quota) = (next.memory, next.quota);
+                state.access()
+            });
+            self.gate.renew_allowance();
+            self.wal.leave_free(plan.wal_headroom_bytes);
+            self.sizes.deletion_bytes.set(demand.deletion_bytes);
 
-impl Volumes {
-    pub(super) fn read(disk: &dyn Disk) -> Result<Self, DiskError> {
-        let data = disk.space()?;
-        let wal = disk.separate_wal_space().transpose()?;
-        Ok(Self {
-            data,
-            wal: wal.unwrap_or(data),
-            is_shared: wal.is_none(),
-        })
-    }
-
-    /// Returns the space after files of this size are removed from the data volume.
-    pub(super) fn with_reclaimed(mut self, bytes: u64) -> Self {
-        self.data.free_bytes = self.data.free_bytes.saturating_add(bytes);
-        if self.is_shared {
-            self.wal = self.data;
-        }
-        self
-    }
-
-    pub(super) fn smallest_bytes(self) -> u64 {
-        self.data.total_bytes.min(self.wal.total_bytes)
-    }
-}
-
-/// The parameters that determine the required free space.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct SpaceRequirement {
-    pub(super) spare_bytes: u64,
-    /// The space for the puts of the next checkpoint, its manifest, and the rewrite of one segment.
-    pub(super) checkpoint_bytes: u64,
-    /// The space for the tombstones that deleting all keys would write.
-    pub(super) deletion_bytes: u64,
-    pub(super) spares_ready: usize,
-    pub(super) spares_fail: bool,
-    /// Whether space is reserved for high-priority writes.
-    pub(super) has_reserve: bool,
-}
-
-impl SpaceRequirement {
-    /// Returns the space needed for WAL files and the next checkpoint. WAL files are capped at a quarter of the volume
-    /// to support tiny volumes. The checkpoint is not capped, because no space can be freed without one.
-    pub(super) fn working_bytes(&self, space: Space) -> u64 {
-        let files = (EXTRA_SPARE_FILES * self.spare_bytes).min(space.total_bytes / 4);
-        volume_share(space).max(files + self.checkpoint_bytes)
-    }
-
-    /// Returns the free space below which the gate closes.
-    pub(super) fn headroom(&self, space: Space) -> u64 {
-        let reserve = if self.has_reserve {
-            volume_share(space) / 2
-        } else {
-            0
-        };
-        self.working_bytes(space) + reserve + self.deletion_bytes
-    }
-
-    /// Returns the free space at which a closed gate opens. It is a little above the headroom, so that it does not flap.
-    pub(super) fn reopening_bytes(&self, space: Space) -> u64 {
-        let headroom = self.headroom(space);
-        headroom + (headroom - self.deletion_bytes) / 8
-    }
-
-    /// Returns the requirement of a volume that holds only the WAL.
-    pub(super) fn of_wal(self) -> Self {
-        Self {
-            checkpoint_bytes: 0,
-            deletion_bytes: 0,
-            ..self
+            announce(&previous, &plan, files);
+            if !replace(&mut was_unknown, volumes.is_err())
+                && let Err(error) = volumes
+            {
+                tracing::warn!(%error, "failed to read the free space of the data volume; low disk space will not be detected");
+            }
+            self.check_wal(&mut wal_waited);
+            if access != WriteAccess::Everything {
+                consumers.report(&view, access.rejects_puts());
+            }
+            drop(view);
+            let is_far = has_margin && (plan.is_ample || was_unknown);
+            self.consensus
+                .next_tick(if is_far { TICK } else { FAST_CHECK_INTERVAL })
+                .await;
         }
     }
 
-    /// The free space above the headroom.
-    pub(super) fn writable_bytes(&self, space: Space) -> u64 {
-        space.free_bytes.saturating_sub(self.headroom(space))
+    /// Returns the size of the key index and its budget, if there is one.
+    fn index_usage(&self, view: &View) -> Option<(u64, u64)> {
+        let budget = Some(view.memory_plan().budget_bytes()).filter(|bytes| *bytes < u64::MAX);
+        let process = self.limits.memory.as_ref().map(|memory| memory.bytes_max);
+        self.sizes.memory_bytes_max.set(budget.or(process).unwrap_or(0));
+        budget.map(|budget| (view.memory().index_bytes, budget))
     }
 
-    /// Returns the name, space and requirement of the volume with the least free space relative to its headroom.
-    pub(super) fn tightest(self, volumes: Volumes) -> (&'static str, Space, Self) {
-        let slack =
-            |need: Self, space: Space| i128::from(space.free_bytes) - i128::from(need.headroom(space));
-        let wal_need = self.of_wal();
-        if slack(wal_need, volumes.wal) < slack(self, volumes.data) {
-            ("wal", volumes.wal, wal_need)
-        } else {
-            ("data", volumes.data, self)
+    fn read_volumes(&self, view: &View) -> Result<Volumes, DiskError> {
+        let (mut data, wal) = (self.disk.space()?, self.disk.separate_wal_space().transpose()?);
+        self.sizes.free_bytes.set(data.free_bytes);
+        self.sizes.total_bytes.set(data.total_bytes);
+        self.sizes.wal_free_bytes.set(wal.unwrap_or(data).free_bytes);
+        self.sizes.wal_total_bytes.set(wal.unwrap_or(data).total_bytes);
+        // The retained history is removed before its space is needed.
+        data.free_bytes = data.free_bytes.saturating_add(view.retained_usage().bytes);
+        Ok(Volumes { data, wal })
+    }
+
+    fn demand(&self, view: &View, files: &SharedFiles) -> SpaceDemand {
+        let (store, files) = (view.disk_demand(), *files.report());
+        SpaceDemand {
+            unsaved_bytes: store.unsaved_put_bytes,
+            rewrite_bytes: files.rewrite_bytes,
+            deletion_bytes: store.deletion_bytes * u64::from(!Mutant::TombstonesDoNotFit.is_planted()),
+            reserve_file_bytes: files.reserve_file_bytes,
+            spare_bytes: self.wal.next_spare_bytes(),
+            has_spare: self.wal.spares_ready() > 0,
+            spares_fail: files.spares_fail,
+            written_bytes: self.wal.counters().bytes,
+            has_reserve: view.quotas().has_high_priority(),
         }
     }
 
-    /// Returns the worst level that a volume can cause. Only that of the WAL can lack the space for its next file.
-    pub(super) fn worst_level(self, wal: Space) -> DiskSpace {
-        self.level(wal, true).max(DiskSpace::Low)
-    }
-
-    pub(super) fn level(&self, space: Space, is_low: bool) -> DiskSpace {
-        if self.spares_ready == 0 && (self.spares_fail || space.free_bytes < self.spare_bytes) {
-            return DiskSpace::Exhausted;
+    /// Alerts the operator if the WAL has no space for its next file, because the member then acknowledges nothing.
+    fn check_wal(&self, waited: &mut bool) {
+        match (replace(waited, self.wal.waits_for_room()), *waited) {
+            (false, true) => tracing::error!(
+                "disk is full: WAL writes are paused and this member cannot acknowledge entries. Free \
+                 up space or enlarge the volume of the WAL"
+            ),
+            (true, false) => tracing::info!("WAL writes resumed: disk space is available again"),
+            _ => {}
         }
-        let enough = if is_low {
-            self.reopening_bytes(space)
-        } else {
-            self.headroom(space)
-        };
-        if self.spares_fail || space.free_bytes < enough {
-            return DiskSpace::Low;
-        }
-        DiskSpace::Sufficient
     }
 }
 
-pub(super) fn volume_share(space: Space) -> u64 {
-    FREE_BYTES_MIN.min(space.total_bytes / 20)
+/// Tells the operator, and the work that frees space, when the disk begins or ceases to reject writes.
+fn announce(previous: &DiskPlan, plan: &DiskPlan, files: &SharedFiles) {
+    let stage = |plan: &DiskPlan| (plan.is_low(), plan.access == WriteAccess::Reclamation);
+    let (free_mib, volume) = (plan.tightest.free_bytes / MIB, plan.tightest.volume);
+    match plan.access {
+        _ if stage(previous) == stage(plan) => {}
+        WriteAccess::Everything | WriteAccess::NoLowPriority => {
+            tracing::info!(free_mib, "disk space is available again; accepting puts");
+        }
+        WriteAccess::Reserve | WriteAccess::NoData => {
+            files.gate_closed.notify_one();
+            tracing::error!(
+                free_mib,
+                volume,
+                needed_mib = plan.tightest.reopening_bytes().div_ceil(MIB),
+                kept_for_deletions_mib = plan.tightest.deletion_bytes / MIB,
+                "disk is nearly full. Puts are rejected until you delete keys and compact, free up space, or enlarge the volume"
+            );
+        }
+        WriteAccess::Reclamation => tracing::error!(
+            free_mib,
+            volume,
+            "no disk space for the next WAL file. Writes are rejected until you delete a range and compact, free up \
+             space, or enlarge the volume"
+        ),
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Logs the largest key prefixes while a limit is near or reached.
+#[derive(Debug, Default)]
+struct PrefixUsageLog {
+    /// When the last report was made, and whether puts were rejected then.
+    last: Option<(Instant, bool)>,
+}
 
-    const MIB: u64 = 1024 * 1024;
-
-    fn space(free_mib: u64, total_mib: u64) -> Space {
-        Space {
-            free_bytes: free_mib * MIB,
-            total_bytes: total_mib * MIB,
+impl PrefixUsageLog {
+    fn report(&mut self, view: &View, rejects_puts: bool) {
+        let is_recent =
+            |(at, rejected): (Instant, bool)| at.elapsed() < REPORT_INTERVAL && rejected >= rejects_puts;
+        if self.last.is_some_and(is_recent) || view.sizes().keys == 0 {
+            return;
         }
-    }
-
-    const NEED: SpaceRequirement = SpaceRequirement {
-        spare_bytes: 64 * MIB,
-        checkpoint_bytes: 10 * MIB,
-        deletion_bytes: 0,
-        spares_ready: 2,
-        spares_fail: false,
-        has_reserve: false,
-    };
-
-    #[test]
-    fn gate_closes_while_spares_and_checkpoint_still_fit() {
-        let level = |free, total| NEED.level(space(free, total), false);
-        assert_eq!(level(1024, 100_000), DiskSpace::Sufficient);
-        assert_eq!(level(1023, 100_000), DiskSpace::Low);
-        assert_eq!(
-            level(138, 1024),
-            DiskSpace::Sufficient,
-            "two spares and a checkpoint are more than 5 %"
+        self.last = Some((Instant::now(), rejects_puts));
+        let consumers = view.space_consumers();
+        tracing::warn!(
+            largest_prefix = %consumers.largest,
+            fastest_growing_prefix = %consumers.fastest_growing,
+            "the store is running out of disk space, memory or storage quota. Run `almadia du` and `almadia top` to find the cause"
         );
-        assert_eq!(level(137, 1024), DiskSpace::Low);
-        assert_eq!(
-            level(35, 100),
-            DiskSpace::Sufficient,
-            "a quarter and a checkpoint"
-        );
-        assert_eq!(level(34, 100), DiskSpace::Low);
-    }
-
-    #[test]
-    fn gate_reopens_with_hysteresis_once_spares_can_be_created() {
-        assert_eq!(NEED.level(space(140, 1024), true), DiskSpace::Low);
-        assert_eq!(NEED.level(space(160, 1024), true), DiskSpace::Sufficient);
-        let failing = SpaceRequirement {
-            spares_fail: true,
-            ..NEED
-        };
-        assert_eq!(failing.level(space(900, 1024), false), DiskSpace::Low);
-    }
-
-    /// No entry may be accepted if the WAL writer could not switch to another file.
-    #[test]
-    fn all_writes_are_rejected_without_spares_or_free_space() {
-        let bare = SpaceRequirement {
-            spares_ready: 0,
-            ..NEED
-        };
-        assert_eq!(bare.level(space(63, 1024), false), DiskSpace::Exhausted);
-        assert_eq!(
-            bare.level(space(900, 1024), false),
-            DiskSpace::Sufficient,
-            "the writer makes one itself"
-        );
-        let failing = SpaceRequirement {
-            spares_fail: true,
-            ..bare
-        };
-        assert_eq!(failing.level(space(900, 1024), false), DiskSpace::Exhausted);
     }
 }

@@ -3,22 +3,19 @@
 //! A sync of the WAL waits for everything else that was written to its device, so filling a whole file at once delays
 //! all writes meanwhile. It is done only if the WAL has no spare at all, or if space is short.
 
-use super::{DiskState, Maintenance};
+use super::{Maintenance, SharedFiles};
 use almadia_consensus::{BackgroundJob, Urgency};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-impl DiskState {
-    /// Whether spare files can wait without the risk that other files take their space.
-    pub(super) fn paces_spares(&self) -> bool {
-        self.has_ample_space.load(Ordering::Relaxed) && !self.spares_fail.load(Ordering::Relaxed)
-    }
-}
-
 impl Maintenance {
+    /// Whether spare files can wait without the risk that other files take their space.
+    pub(super) fn paces_spares(&self, files: &SharedFiles) -> bool {
+        self.disk_plan().is_ample && !files.report().spares_fail
+    }
+
     /// Fills the missing spare files. Returns only after a failure. Cancel safe.
-    pub(super) async fn fill_spares(&self, files: &DiskState) {
-        while files.paces_spares() && self.wal.lacks_spares() {
+    pub(super) async fn fill_spares(&self, files: &SharedFiles) {
+        while self.paces_spares(files) && self.wal.lacks_spares() {
             let urgency = match self.wal.spares_ready() {
                 0 => Urgency::High,
                 _ => Urgency::Low,
@@ -31,8 +28,7 @@ impl Maintenance {
             match filled.await {
                 Ok(Ok(Duration::ZERO)) => {}
                 Ok(Ok(pause)) => tokio::time::sleep(pause).await,
-                // The next attempt prepares all files at once, and reports the error.
-                _ => return files.has_ample_space.store(false, Ordering::Relaxed),
+                _ => return,
             }
         }
         std::future::pending().await

@@ -6,6 +6,7 @@
 //! `docs/internals/membership.md`.
 
 mod admission;
+pub(crate) mod change_client;
 pub(crate) mod change_service;
 mod drain;
 mod history;
@@ -17,6 +18,7 @@ pub mod removal_check;
 pub(crate) mod request;
 mod rules;
 
+pub use crate::released::member_changes::MemberChangeError;
 pub(crate) use admission::BY_HAND;
 pub use history::MembershipEvent;
 pub use request::ChangeRules;
@@ -24,12 +26,9 @@ pub use request::ChangeRules;
 #[doc(hidden)]
 pub use crate::released::membership::*;
 
-use crate::leader::{LeaderRequest, LeaderRequestError, LeaderRequestKind, LeaderResponseKind};
-use crate::member::{Member, ReadError};
-use almadia_command::{LogIndex, MemberId};
+use crate::member::Member;
+use almadia_command::MemberId;
 use almadia_consensus::{ClusterMember, PeerAddress};
-use bytes::Bytes;
-use request::{Add, Change, ChangeOutcome, ChangeRequest, CompletedChange, Update};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -37,17 +36,11 @@ use tokio::time::timeout;
 #[doc(hidden)]
 pub use self::ChangeResult as Changed;
 
-/// Maximum number of attempts to generate an unused member ID.
-const DRAWS_MAX: usize = 16;
-
 /// Delay before a leadership transfer is requested again if there is no new leader.
 const TRANSFER_AGAIN: Duration = Duration::from_millis(500);
 
-/// Maximum time to wait for a promoted member to apply its promotion.
-const PROMOTED_MAX: Duration = Duration::from_secs(1);
-
 /// The reason why a membership change was rejected. The discriminants are part of the peer protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[repr(u32)]
 pub enum MembershipRefusal {
     /// The member does not exist or was removed.
@@ -93,29 +86,6 @@ impl MembershipRefusal {
     }
 }
 
-/// An error from a membership change.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum MemberChangeError {
-    /// The leader rejected the change.
-    #[error(transparent)]
-    Refused(#[from] MembershipRefusal),
-    /// No leader was found before the timeout. Nothing was changed.
-    #[error("there is no leader")]
-    NoLeader,
-    /// The request timed out. The change may or may not have been applied.
-    #[error("membership change timed out; it may still be applied")]
-    TimedOut,
-    /// The member is stopping. Nothing was changed.
-    #[error("the member is stopping")]
-    Stopped,
-    /// Too many requests are queued on this member. Nothing was changed.
-    #[error("too many pending requests; retry later")]
-    Busy,
-    /// This member's state has diverged from its peers. Nothing was changed.
-    #[error("this member is corrupt and is being repaired")]
-    Corrupt,
-}
-
 /// An error from a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MoveLeaderError {
@@ -143,127 +113,6 @@ pub struct ChangeResult {
 }
 
 impl Member {
-    /// Adds a member at `peer_urls` with a new ID. The member is listed immediately, but becomes a voter only after it
-    /// has started and caught up.
-    ///
-    /// # Errors
-    /// [`MemberChangeError`].
-    pub async fn add_member(
-        &self,
-        peer_urls: Vec<String>,
-        is_learner: bool,
-    ) -> Result<ChangeResult, MemberChangeError> {
-        self.add_member_by(Bytes::new(), peer_urls, is_learner).await
-    }
-
-    /// Like [`Member::add_member`], with an encoded [`Author`](almadia_command::Author) for the journal.
-    ///
-    /// # Errors
-    /// [`MemberChangeError`].
-    pub async fn add_member_by(
-        &self,
-        author: Bytes,
-        peer_urls: Vec<String>,
-        is_learner: bool,
-    ) -> Result<ChangeResult, MemberChangeError> {
-        for _ in 0..DRAWS_MAX {
-            let add = Add {
-                member: self.draw_new_id().0,
-                peer_urls: peer_urls.clone(),
-                is_learner,
-            };
-            match self.change_by(author.clone(), Change::Add(add)).await {
-                Err(MemberChangeError::Refused(MembershipRefusal::IdTaken)) => {}
-                answer => return answer,
-            }
-        }
-        Err(MembershipRefusal::IdTaken.into())
-    }
-
-    /// Removes a member. Its ID is never reused.
-    ///
-    /// # Errors
-    /// [`MemberChangeError`].
-    pub async fn remove_member(&self, id: MemberId) -> Result<ChangeResult, MemberChangeError> {
-        self.remove_member_by(Bytes::new(), id).await
-    }
-
-    /// Like [`Member::remove_member`], with an encoded author for the journal.
-    ///
-    /// # Errors
-    /// [`MemberChangeError`].
-    pub async fn remove_member_by(
-        &self,
-        author: Bytes,
-        id: MemberId,
-    ) -> Result<ChangeResult, MemberChangeError> {
-        self.seen(id).await?;
-        if id != self.id() {
-            return self.change_by(author, Change::Remove(id.0)).await;
-        }
-        // A removed member receives nothing any more, not even its removal.
-        self.ask_for(author, Change::Remove(id.0)).await?;
-        let members = self.members().into_iter().filter(|one| one.id != id).collect();
-        self.note_removed();
-        Ok(ChangeResult { member: id, members })
-    }
-
-    /// Updates only the peer URLs of a member.
-    ///
-    /// # Errors
-    /// [`MemberChangeError`].
-    pub async fn update_member(
-        &self,
-        id: MemberId,
-        peer_urls: Vec<String>,
-    ) -> Result<ChangeResult, MemberChangeError> {
-        self.update_member_by(Bytes::new(), id, peer_urls).await
-    }
-
-    /// Like [`Member::update_member`], with an encoded author for the journal.
-    ///
-    /// # Errors
-    /// [`MemberChangeError`].
-    pub async fn update_member_by(
-        &self,
-        author: Bytes,
-        id: MemberId,
-        peer_urls: Vec<String>,
-    ) -> Result<ChangeResult, MemberChangeError> {
-        let member = id.0;
-        self.change_by(author, Change::Update(Update { member, peer_urls }))
-            .await
-    }
-
-    /// Promotes a learner that has caught up to voter.
-    ///
-    /// # Errors
-    /// [`MemberChangeError`].
-    pub async fn promote_member(&self, id: MemberId) -> Result<ChangeResult, MemberChangeError> {
-        self.promote_member_by(Bytes::new(), id).await
-    }
-
-    /// Like [`Member::promote_member`], with an encoded author for the journal.
-    ///
-    /// # Errors
-    /// [`MemberChangeError`].
-    pub async fn promote_member_by(
-        &self,
-        author: Bytes,
-        id: MemberId,
-    ) -> Result<ChangeResult, MemberChangeError> {
-        if !self.seen(id).await?.is_learner {
-            return Err(MembershipRefusal::NotLearner.into());
-        }
-        let done = self.ask_for(author, Change::Promote(id.0)).await?;
-        let changed = self.see(&done).await?;
-        // Clients may use the member immediately, but it rejects them as a learner until it has applied this entry.
-        let knows = self.has_applied(id, LogIndex(done.index));
-        // The promotion has succeeded even if this wait times out.
-        let _ = timeout(PROMOTED_MAX, knows).await;
-        Ok(changed)
-    }
-
     /// Transfers leadership to `to` and waits for the transfer to complete. Must be called on the leader.
     ///
     /// # Errors
@@ -337,87 +186,6 @@ impl Member {
             inner
                 .upgrade()
                 .is_some_and(|inner| inner.consensus.is_removed(id))
-        }
-    }
-
-    /// Looks up a member in a membership that is at least as recent as this call.
-    async fn seen(&self, id: MemberId) -> Result<ClusterMember, MemberChangeError> {
-        self.read_barrier().await?;
-        let seen = self.members().into_iter().find(|member| member.id == id);
-        seen.ok_or(MembershipRefusal::MemberNotFound.into())
-    }
-
-    /// Requests a change from the leader, and waits until it is applied locally.
-    async fn change(&self, change: Change) -> Result<ChangeResult, MemberChangeError> {
-        self.change_by(Bytes::new(), change).await
-    }
-
-    async fn change_by(&self, author: Bytes, change: Change) -> Result<ChangeResult, MemberChangeError> {
-        let done = self.ask_for(author, change).await?;
-        self.see(&done).await
-    }
-
-    /// Waits until a change is applied locally.
-    async fn see(&self, done: &CompletedChange) -> Result<ChangeResult, MemberChangeError> {
-        let applied = timeout(
-            self.request_limit(),
-            self.inner.reads.applied(LogIndex(done.index)),
-        )
-        .await;
-        match applied {
-            Ok(true) => Ok(ChangeResult {
-                member: MemberId(done.member),
-                members: self.members(),
-            }),
-            // The leader has made the change; this member stops, or does not apply it in time.
-            Ok(false) | Err(_) => Err(MemberChangeError::TimedOut),
-        }
-    }
-
-    /// Requests a change from the leader.
-    async fn ask_for(&self, author: Bytes, change: Change) -> Result<CompletedChange, MemberChangeError> {
-        let request = ChangeRequest {
-            author,
-            ..ChangeRequest::new(change, self.change_rules())
-        };
-        let question = LeaderRequest::from(LeaderRequestKind::Membership(request));
-        let answer = self.ask_leader(question).await?;
-        let outcome = match answer.kind {
-            Some(LeaderResponseKind::Membership(answer)) => answer.outcome,
-            _ => None,
-        };
-        match outcome {
-            Some(ChangeOutcome::Done(done)) => Ok(done),
-            // Only join and leave requests get this response.
-            Some(ChangeOutcome::Waits(_)) => Err(MemberChangeError::TimedOut),
-            Some(ChangeOutcome::Refused(number)) => match MembershipRefusal::from_number(number) {
-                Some(refusal) => Err(refusal.into()),
-                // A newer release rejected the change for an unknown reason.
-                None => Err(MemberChangeError::TimedOut),
-            },
-            None => Err(MemberChangeError::TimedOut),
-        }
-    }
-}
-
-impl From<LeaderRequestError> for MemberChangeError {
-    fn from(error: LeaderRequestError) -> Self {
-        match error {
-            LeaderRequestError::NoLeader => Self::NoLeader,
-            LeaderRequestError::TimedOut => Self::TimedOut,
-            LeaderRequestError::Stopped => Self::Stopped,
-        }
-    }
-}
-
-impl From<ReadError> for MemberChangeError {
-    fn from(error: ReadError) -> Self {
-        match error {
-            ReadError::Busy => Self::Busy,
-            ReadError::NoLeader => Self::NoLeader,
-            ReadError::TimedOut => Self::TimedOut,
-            ReadError::Stopped => Self::Stopped,
-            ReadError::Corrupt => Self::Corrupt,
         }
     }
 }

@@ -7,9 +7,8 @@ use almadia_command::{LogIndex, MemberId};
 use bytes::Bytes;
 use prost::Message;
 
-/// The [`ChangeOutcome::Refused`] code for an author without the `root` role. [`MembershipRefusal`] is exhaustive and has no
-/// such variant, so all releases report a timeout. The API layer then rechecks the caller to return the exact error.
-const PERMISSION_DENIED: u32 = 100;
+/// The [`ChangeOutcome::Refused`] code for an author without the `root` role.
+pub(super) const PERMISSION_DENIED: u32 = 100;
 
 /// A request for one membership change.
 #[derive(Clone, PartialEq, Message)]

@@ -3,8 +3,9 @@
 use super::backlog::{Backlog, QueuedCommand};
 use crate::admission::{Admission, WriteClass};
 use crate::fair_queue::ClientId;
-use crate::member::{AppliedCommand, ProposeError};
+use crate::member::AppliedCommand;
 use crate::metrics::RequestMetrics;
+use crate::request_error::RequestError;
 use crate::waiters::{ProposalResult, ProposalWaiters};
 use almadia_command::planted::{Bug, planted};
 use almadia_command::{Command, Entry};
@@ -25,10 +26,7 @@ pub(super) struct QueuedProposal {
     pub(super) bytes: Bytes,
     pub(super) tx: oneshot::Sender<ProposalResult>,
     pub(super) since: Instant,
-    /// See [`WriteClass::yields_to_reserve`].
-    pub(super) yields_to_reserve: bool,
-    /// See [`WriteClass::copies_values`].
-    pub(super) copies_values: bool,
+    pub(super) class: WriteClass,
 }
 
 /// The state that the callers share with the proposer.
@@ -49,20 +47,6 @@ impl ProposerInbox {
     /// Drops all queued commands, so that their callers learn that the member has stopped.
     pub(super) fn clear(&self) {
         *self.backlog() = Backlog::default();
-    }
-}
-
-/// The reason why a proposal failed.
-#[derive(Debug)]
-pub(crate) enum ProposalFailure {
-    Error(ProposeError),
-    /// A prefix has exceeded its rate limit; the command was not applied.
-    RateLimit,
-}
-
-impl From<ProposeError> for ProposalFailure {
-    fn from(error: ProposeError) -> Self {
-        Self::Error(error)
     }
 }
 
@@ -109,39 +93,28 @@ impl ProposalQueue {
         client: ClientId,
         class: WriteClass,
         timeout: Duration,
-    ) -> Result<AppliedCommand, ProposalFailure> {
+    ) -> Result<AppliedCommand, RequestError> {
         let attempts = async {
             loop {
-                let error = match await_result(self.enqueue(bytes, client, class)).await {
+                match await_result(self.enqueue(bytes, client, class)).await {
                     Some(ProposalResult::Applied(OwnOutcome {
                         outcome, index, term, ..
-                    })) => {
-                        return Ok(AppliedCommand { outcome, index, term });
-                    }
-                    Some(ProposalResult::Lost) => {
-                        self.waiters.metrics.proposals_lost.inc();
-                        None
-                    }
+                    })) => return Ok(AppliedCommand { outcome, index, term }),
+                    Some(ProposalResult::Lost) => self.waiters.metrics.proposals_lost.inc(),
                     // The cluster's own commands bound their number themselves, so they wait.
-                    Some(ProposalResult::Overload) => {
-                        (client != ClientId::CLUSTER).then_some(ProposeError::Busy)
-                    }
-                    Some(ProposalResult::RateLimit) => return Err(ProposalFailure::RateLimit),
-                    Some(ProposalResult::NoSpace) => Some(ProposeError::NoSpace),
-                    Some(ProposalResult::Unknown) => Some(ProposeError::TimedOut),
-                    None => Some(ProposeError::Stopped),
-                };
-                if let Some(error) = error {
-                    return Err(error.into());
+                    Some(ProposalResult::Rejected(RequestError::Busy)) if client == ClientId::CLUSTER => {}
+                    Some(ProposalResult::Rejected(error)) => return Err(error),
+                    Some(ProposalResult::Unknown) => return Err(RequestError::TimedOut),
+                    None => return Err(RequestError::Stopped),
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         };
         let outcome = tokio::time::timeout(timeout, attempts).await;
         if planted(Bug::TimeoutAsRefusal) && outcome.is_err() {
-            return Err(ProposeError::Busy.into());
+            return Err(RequestError::Busy);
         }
-        let outcome = outcome.unwrap_or(Err(ProposeError::TimedOut.into()));
+        let outcome = outcome.unwrap_or(Err(RequestError::TimedOut));
         if outcome.is_err() {
             self.waiters.metrics.proposals_failed.inc();
         }
@@ -151,22 +124,11 @@ impl ProposalQueue {
     /// Proposes an internal command. Fair queueing treats internal commands as a separate user.
     ///
     /// # Errors
-    /// [`ProposeError`].
-    pub async fn propose(&self, command: &Command) -> Result<AppliedCommand, ProposeError> {
-        self.propose_entry(&command.clone().into()).await
-    }
-
-    /// Like [`Self::propose`], for a complete entry.
-    ///
-    /// # Errors
-    /// [`ProposeError`].
-    pub async fn propose_entry(&self, entry: &Entry) -> Result<AppliedCommand, ProposeError> {
-        let bytes = entry.encode_bytes();
-        let proposed = self.try_propose(&bytes, ClientId::CLUSTER, WriteClass::default(), self.timeout);
-        proposed.await.map_err(|failure| match failure {
-            ProposalFailure::Error(error) => error,
-            ProposalFailure::RateLimit => ProposeError::Busy,
-        })
+    /// [`RequestError`].
+    pub async fn propose(&self, command: &Command) -> Result<AppliedCommand, RequestError> {
+        let bytes = Entry::from(command.clone()).encode_bytes();
+        self.try_propose(&bytes, ClientId::CLUSTER, WriteClass::default(), self.timeout)
+            .await
     }
 
     /// Returns true if the member is stopping.
@@ -191,8 +153,7 @@ impl ProposalQueue {
                 bytes: bytes.clone(),
                 tx,
                 since: Instant::now(),
-                yields_to_reserve: class.yields_to_reserve,
-                copies_values: class.copies_values,
+                class,
             },
         };
         let (shed, is_ready) = {
@@ -200,7 +161,10 @@ impl ProposalQueue {
             (backlog.push(queued), backlog.is_ready())
         };
         for queued in shed {
-            let _ = queued.command.tx.send(ProposalResult::Overload);
+            let _ = queued
+                .command
+                .tx
+                .send(ProposalResult::Rejected(RequestError::Busy));
         }
         if is_ready && let Err(mpsc::error::TrySendError::Closed(())) = self.wake.try_send(()) {
             self.inbox.clear();

@@ -160,6 +160,25 @@ async fn rate_limit_is_cluster_wide() {
     }
 }
 
+/// The follower has tokens for both prefixes, so only the leader knows which limit is exceeded.
+#[tokio::test(start_paused = true)]
+async fn rejection_by_the_leader_names_the_exceeded_rate_limit() {
+    let world = TestCluster::new(3);
+    let members = members(&world).await;
+    set_quota(&members[0], "a/", |quota| quota.writes_per_second = Some(3)).await;
+    set_quota(&members[0], "a/b/", |quota| quota.writes_per_second = Some(2)).await;
+    write(&members[0], update(&[("a/1", ""), ("a/2", ""), ("a/3", "")]))
+        .await
+        .unwrap();
+    let exceeded = SubmitError::RateLimited {
+        prefix: Bytes::from_static(b"a/"),
+        writes_per_second: 3,
+    };
+    for member in &members[..2] {
+        assert_eq!(write(member, put("a/b/key", "")).await, Err(exceeded.clone()));
+    }
+}
+
 fn limit_memory(world: &TestCluster, ids: &[MemberId]) -> Arc<AtomicU64> {
     let used_mib = Arc::new(AtomicU64::new(0));
     for id in ids {

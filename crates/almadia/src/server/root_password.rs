@@ -3,6 +3,7 @@
 use super::ConfigError;
 use super::values::RawSettings;
 use almadia_etcd::RootPassword;
+use almadia_etcd::internal::MemberBackend;
 use almadia_member::Member;
 
 const FLAG: &str = "--root-password-file";
@@ -68,10 +69,11 @@ impl RootPasswordSetting {
 
     /// Applies the root password, and returns once the member may serve clients.
     pub(super) async fn enforce(self, member: &Member) {
+        let backend = MemberBackend(member.clone());
         if self.source == FLAG {
-            return self.password.enforce(member).await;
+            return self.password.enforce(&backend).await;
         }
-        self.password.enforce_if_new(member).await;
+        self.password.enforce_if_new(&backend).await;
         let member = member.clone();
         tokio::spawn(async move {
             tokio::select! {

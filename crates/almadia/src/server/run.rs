@@ -10,6 +10,7 @@ use super::faults::{ProcessFaultInjector, tell_of_cuts};
 use super::log;
 use super::metrics::ProcessMetrics;
 use super::root_password::RootPasswordSetting;
+use almadia_etcd::internal::ServeOptions;
 use almadia_etcd::proto::almadia_v1::Quota;
 use almadia_etcd::quota_preset;
 use almadia_etcd::spans::Tracer;
@@ -148,18 +149,18 @@ async fn serve(
         spawn_until_stop(Box::pin(say_when_ready(member.clone(), addresses, others)));
         (member, config)
     };
-    almadia_etcd::serve_starting_member_traced(
-        Box::pin(member),
-        Arc::new(move || state.now()),
-        edge,
+    let options = ServeOptions {
+        config: edge,
+        status: Arc::new(move || state.now()),
         tracer,
-        Box::pin(Incoming(clients)),
-        Box::pin(async move {
-            stop.requested().await;
-            log::SHUTDOWN_FILTER.begin();
-        }),
-    )
-    .await;
+    };
+    let shutdown = Box::pin(async move {
+        stop.requested().await;
+        log::SHUTDOWN_FILTER.begin();
+    });
+    options
+        .serve(Box::pin(member), Box::pin(Incoming(clients)), shutdown)
+        .await;
 }
 
 fn addresses(clients: &ClientListener) -> String {

@@ -4,7 +4,7 @@ use super::history::{below, with_provenance};
 use super::parameter;
 use super::scan::{BackwardSearch, off_request_path};
 use crate::auth::base64;
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, ServiceContext};
 use almadia_command::Revision;
 use almadia_member::access::Freshness;
@@ -20,7 +20,7 @@ const PAGE_MAX: usize = 15;
 const KEY_BYTES_MAX: usize = 1024;
 
 /// Returns the revisions before the parameter `below`; with `deleted=true`, only those that deleted keys.
-pub(super) async fn json<B: Backend>(
+pub(super) async fn json<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: &Caller,
     query: &str,

@@ -1,6 +1,6 @@
 //! Serves `/console/findings`: what `almadia doctor` reports, as far as this member sees it.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
@@ -15,7 +15,10 @@ use tonic::Status;
 /// After this time, the rules do without the leader's view.
 const LEADER_VIEW_MAX: Duration = Duration::from_secs(2);
 
-pub(super) async fn json<B: Backend>(shared: &ServiceContext<B>, caller: Caller) -> Result<String, Status> {
+pub(super) async fn json<B: ApiBackend>(
+    shared: &ServiceContext<B>,
+    caller: Caller,
+) -> Result<String, Status> {
     let (facts, leader_view, retention) = tokio::join!(
         diagnosis::inspect(
             shared,

@@ -3,7 +3,7 @@
 //! IDs are hexadecimal strings, because JavaScript numbers cannot represent them. Indexes and counts are numbers.
 
 use super::latency::{self, Latencies};
-use crate::backend::{Backend, MemberObservation, Report, ReportedEvent};
+use crate::backend::{ApiBackend, MemberObservation, Report, ReportedEvent};
 use crate::context::{ServiceContext, event_kind};
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ pub(super) fn event(name: &str, data: &Value) -> Bytes {
 }
 
 /// Returns the initial message for a new subscriber, with this member's identity and the past events.
-pub(super) fn welcome<B: Backend>(shared: &ServiceContext<B>, events: &VecDeque<Value>) -> Value {
+pub(super) fn welcome<B: ApiBackend>(shared: &ServiceContext<B>, events: &VecDeque<Value>) -> Value {
     let identity = shared.backend.identity();
     json!({
         "cluster": hex(identity.cluster.get()),
@@ -48,7 +48,7 @@ pub(super) fn welcome<B: Backend>(shared: &ServiceContext<B>, events: &VecDeque<
 }
 
 /// Builds a message with the state of the whole cluster.
-pub(super) fn look<B: Backend>(
+pub(super) fn look<B: ApiBackend>(
     shared: &ServiceContext<B>,
     seen: &[MemberObservation],
     events: &[Value],
@@ -152,7 +152,7 @@ fn one_event(sighting: &MemberObservation, life: u32, event: &ReportedEvent, now
 }
 
 /// Returns this member's request counts and resource usage.
-pub(super) fn served<B: Backend>(shared: &ServiceContext<B>, latencies: &Latencies) -> Value {
+pub(super) fn served<B: ApiBackend>(shared: &ServiceContext<B>, latencies: &Latencies) -> Value {
     let failed: u64 = READS
         .iter()
         .chain(&WRITES)
@@ -171,7 +171,7 @@ pub(super) fn served<B: Backend>(shared: &ServiceContext<B>, latencies: &Latenci
 }
 
 /// Counts the successful calls of these methods.
-pub(super) fn handled<B: Backend>(shared: &ServiceContext<B>, paths: &[&str]) -> u64 {
+pub(super) fn handled<B: ApiBackend>(shared: &ServiceContext<B>, paths: &[&str]) -> u64 {
     paths.iter().map(|path| shared.metrics.handled(path).0).sum()
 }
 

@@ -6,7 +6,7 @@
 use super::scan::{BackwardSearch, off_request_path, oldest_revision};
 use super::{objects, parameter};
 use crate::auth::base64;
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, ServiceContext};
 use almadia_command::{Author, Cause, Revision};
 use almadia_member::access::Freshness;
@@ -56,7 +56,7 @@ pub(super) fn below(query: &str) -> Result<Option<Revision>, Status> {
 }
 
 /// Returns a page of the key's history.
-pub(super) async fn json<B: Backend>(
+pub(super) async fn json<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: &Caller,
     query: &str,

@@ -4,7 +4,7 @@
 
 use super::frame::{self, READS, WRITES};
 use super::latency::quantiles;
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{MemberQuery, RootPermit, ServiceContext};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
@@ -46,7 +46,7 @@ impl LastHour {
 }
 
 /// Takes samples until it is dropped.
-pub(crate) async fn record<B: Backend>(shared: &ServiceContext<B>) {
+pub(crate) async fn record<B: ApiBackend>(shared: &ServiceContext<B>) {
     let read = || {
         (
             [&READS[..], &WRITES[..]].map(|paths| frame::handled(shared, paths)),
@@ -67,7 +67,7 @@ pub(crate) async fn record<B: Backend>(shared: &ServiceContext<B>) {
     }
 }
 
-pub(super) async fn json<B: Backend>(shared: &ServiceContext<B>, root: &RootPermit) -> String {
+pub(super) async fn json<B: ApiBackend>(shared: &ServiceContext<B>, root: &RootPermit) -> String {
     let now_ms = crate::auth::now_ms();
     let responses = shared.query_members(root, MemberQuery::LastHour, true).await;
     let members = responses.into_iter().map(|(member, response)| {

@@ -20,7 +20,7 @@ mod stream;
 mod usage;
 
 use super::{access, errors, json_response, only_get};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, ServiceContext};
 use almadia_member::access::Freshness;
 use files::StaticFile;
@@ -67,7 +67,7 @@ impl ConsoleResource {
         }
     }
 
-    pub(super) async fn serve<B: Backend>(
+    pub(super) async fn serve<B: ApiBackend>(
         self,
         shared: &Arc<ServiceContext<B>>,
         parts: &Parts,
@@ -90,7 +90,7 @@ impl ConsoleResource {
         response
     }
 
-    async fn show<B: Backend>(
+    async fn show<B: ApiBackend>(
         self,
         shared: &Arc<ServiceContext<B>>,
         parts: &Parts,

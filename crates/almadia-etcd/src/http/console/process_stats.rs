@@ -2,7 +2,7 @@
 
 use super::frame;
 use super::latency::LatencyWindow;
-use crate::backend::{Backend, Health};
+use crate::backend::{ApiBackend, Health};
 use crate::context::ServiceContext;
 use crate::proto::etcdserverpb::AlarmType;
 use almadia_metrics::MetricsWriter;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// Registers the statistics source, which is idle while no console is open.
-pub(crate) fn offer<B: Backend>(shared: &Arc<ServiceContext<B>>) {
+pub(crate) fn offer<B: ApiBackend>(shared: &Arc<ServiceContext<B>>) {
     let (edge, recent) = (Arc::downgrade(shared), Mutex::new(LatencyWindow::default()));
     shared.backend.add_to_reports(Box::new(move || {
         let recent = &mut recent.lock().unwrap_or_else(PoisonError::into_inner);
@@ -20,7 +20,7 @@ pub(crate) fn offer<B: Backend>(shared: &Arc<ServiceContext<B>>) {
     }));
 }
 
-fn figures<B: Backend>(shared: &ServiceContext<B>, recent: &mut LatencyWindow) -> Value {
+fn figures<B: ApiBackend>(shared: &ServiceContext<B>, recent: &mut LatencyWindow) -> Value {
     let mut metrics = MetricsWriter::default();
     shared.backend.write_metrics(&mut metrics);
     for source in &shared.config.sources.0 {

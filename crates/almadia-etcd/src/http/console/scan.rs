@@ -2,7 +2,7 @@
 //!
 //! Both can only be read forwards, so the search reads ever larger windows of revisions, the newest first.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, ServiceContext};
 use crate::error::ApiError;
 use almadia_command::Revision;
@@ -40,7 +40,7 @@ pub(super) struct RevisionMatch<T> {
 }
 
 /// Runs `read` on a blocking thread. A member runs one such read at a time, so consoles take at most one core.
-pub(super) async fn off_request_path<B: Backend>(
+pub(super) async fn off_request_path<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: &Caller,
     freshness: Freshness,

@@ -6,7 +6,7 @@ use super::broadcaster::{SUBSCRIBERS_MAX, Subscriber};
 use super::frame::{self, FrameContext};
 use super::latency::{Latencies, LatencyWindow};
 use crate::auth::now_ms;
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, RootPermit, ServiceContext};
 use crate::http::errors;
 use crate::transport::activity::in_flight;
@@ -39,7 +39,7 @@ const READY_MAX: usize = 2;
 const TAKES_WITHIN: Duration = Duration::from_secs(10);
 
 /// Returns the event stream for an authorized caller.
-pub(super) fn respond<B: Backend>(
+pub(super) fn respond<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     parts: &Parts,
     root: &RootPermit,
@@ -81,7 +81,11 @@ pub(super) fn respond<B: Backend>(
 }
 
 /// Sends the state of the members until the server stops or no subscriber is left.
-async fn run<B: Backend>(shared: Arc<ServiceContext<B>>, root: RootPermit, sender: broadcast::Sender<Bytes>) {
+async fn run<B: ApiBackend>(
+    shared: Arc<ServiceContext<B>>,
+    root: RootPermit,
+    sender: broadcast::Sender<Bytes>,
+) {
     let stop = shared.stop.begun();
     tokio::select! {
         () = broadcast_state(&shared, &root, sender) => {}
@@ -89,7 +93,7 @@ async fn run<B: Backend>(shared: Arc<ServiceContext<B>>, root: RootPermit, sende
     }
 }
 
-async fn broadcast_state<B: Backend>(
+async fn broadcast_state<B: ApiBackend>(
     shared: &ServiceContext<B>,
     root: &RootPermit,
     sender: broadcast::Sender<Bytes>,
@@ -116,7 +120,7 @@ async fn broadcast_state<B: Backend>(
 }
 
 /// Measures the latency of confirming a linearizable read. Returns `None` on timeout.
-async fn confirm_a_read<B: Backend>(shared: &ServiceContext<B>) -> Option<Duration> {
+async fn confirm_a_read<B: ApiBackend>(shared: &ServiceContext<B>) -> Option<Duration> {
     let began = Instant::now();
     let confirmed = tokio::time::timeout(CONFIRMED_WITHIN, shared.read_barrier()).await;
     matches!(confirmed, Ok(Ok(()))).then(|| began.elapsed())

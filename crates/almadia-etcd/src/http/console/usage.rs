@@ -4,7 +4,7 @@
 
 use super::parameter;
 use crate::auth::base64;
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, MemberQuery, RootPermit, ServiceContext};
 use crate::proto::almadia_v1 as pb;
 use crate::services::{quotas, usage};
@@ -20,7 +20,7 @@ const PREFIXES_MAX: u32 = 50;
 const QUOTAS_MAX: usize = 100;
 
 /// Returns the sizes of the prefixes one level below the parameter `prefix`.
-pub(super) async fn sizes<B: Backend>(
+pub(super) async fn sizes<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     query: &str,
@@ -42,7 +42,7 @@ pub(super) async fn sizes<B: Backend>(
 }
 
 /// Returns the busiest prefixes, keys and clients of this member, and in `members` those of each member.
-pub(super) async fn activity<B: Backend>(shared: &ServiceContext<B>, root: &RootPermit) -> String {
+pub(super) async fn activity<B: ApiBackend>(shared: &ServiceContext<B>, root: &RootPermit) -> String {
     let responses = shared.query_members(root, MemberQuery::Activity, true).await;
     let members = Value::from_iter(responses.into_iter().map(|(member, response)| {
         let report = response.and_then(|response| pb::TopResponse::decode(response).ok());
@@ -65,7 +65,10 @@ fn activity_report(report: pb::TopResponse) -> Value {
 }
 
 /// Returns the quotas with the highest utilization, and the total number of quotas.
-pub(super) async fn quotas<B: Backend>(shared: &ServiceContext<B>, caller: Caller) -> Result<String, Status> {
+pub(super) async fn quotas<B: ApiBackend>(
+    shared: &ServiceContext<B>,
+    caller: Caller,
+) -> Result<String, Status> {
     let listed = quotas::list(shared, caller, pb::QuotaListRequest::default()).await?;
     let mut all = listed.answer.0.quotas;
     all.sort_by_cached_key(|status| std::cmp::Reverse(used_permille(status)));

@@ -5,7 +5,7 @@ mod token_secret;
 mod users;
 
 use crate::auth::draw_secret;
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
@@ -17,7 +17,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -34,7 +34,7 @@ pub(crate) async fn serve<B: Backend>(
     Some(response)
 }
 
-async fn serve_users<B: Backend>(
+async fn serve_users<B: ApiBackend>(
     shared: &ServiceContext<B>,
     method: &str,
     call: Call,
@@ -52,7 +52,7 @@ async fn serve_users<B: Backend>(
     Some(response)
 }
 
-async fn serve_roles<B: Backend>(
+async fn serve_roles<B: ApiBackend>(
     shared: &ServiceContext<B>,
     method: &str,
     call: Call,
@@ -69,7 +69,7 @@ async fn serve_roles<B: Backend>(
     Some(response)
 }
 
-async fn enable<B: Backend>(
+async fn enable<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::AuthEnableRequest,
@@ -79,7 +79,7 @@ async fn enable<B: Backend>(
     Ok(shared.change(&caller, kind, 0, answer).await?)
 }
 
-async fn disable<B: Backend>(
+async fn disable<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::AuthDisableRequest,
@@ -89,7 +89,7 @@ async fn disable<B: Backend>(
     Ok(shared.change(&caller, kind, 0, answer).await?)
 }
 
-async fn status<B: Backend>(
+async fn status<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::AuthStatusRequest,
@@ -99,7 +99,7 @@ async fn status<B: Backend>(
     )))
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     /// Applies a change to users or roles on behalf of a caller.
     async fn change<A>(
         &self,
@@ -117,7 +117,7 @@ impl<B: Backend> ServiceContext<B> {
     }
 }
 
-async fn authenticate<B: Backend>(
+async fn authenticate<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthenticateRequest,

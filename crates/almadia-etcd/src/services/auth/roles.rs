@@ -1,6 +1,6 @@
 //! Adds, lists and deletes roles and their permissions.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::authpb;
@@ -17,7 +17,7 @@ use tonic::Status;
 const ROOT: &str = "root";
 
 /// Creates a role without permissions.
-pub(super) async fn add<B: Backend>(
+pub(super) async fn add<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthRoleAddRequest,
@@ -29,7 +29,7 @@ pub(super) async fn add<B: Backend>(
 }
 
 /// Returns the permissions of a role. Users may see the roles they have.
-pub(super) async fn get<B: Backend>(
+pub(super) async fn get<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthRoleGetRequest,
@@ -69,7 +69,7 @@ fn permission(permission: &Permission) -> authpb::Permission {
 }
 
 /// Returns the names of all roles.
-pub(super) async fn list<B: Backend>(
+pub(super) async fn list<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::AuthRoleListRequest,
@@ -86,7 +86,7 @@ pub(super) async fn list<B: Backend>(
 }
 
 /// Deletes a role and revokes it from all users.
-pub(super) async fn delete<B: Backend>(
+pub(super) async fn delete<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthRoleDeleteRequest,
@@ -98,7 +98,7 @@ pub(super) async fn delete<B: Backend>(
 }
 
 /// Grants a permission to a role.
-pub(super) async fn grant_permission<B: Backend>(
+pub(super) async fn grant_permission<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthRoleGrantPermissionRequest,
@@ -118,7 +118,7 @@ pub(super) async fn grant_permission<B: Backend>(
 }
 
 /// Revokes a permission, whose range must match the grant exactly.
-pub(super) async fn revoke_permission<B: Backend>(
+pub(super) async fn revoke_permission<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthRoleRevokePermissionRequest,

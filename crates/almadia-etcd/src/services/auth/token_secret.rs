@@ -1,7 +1,7 @@
 //! Replaces the secret that signs tokens, while authentication stays enabled.
 
 use crate::auth::{SECRET_USER, draw_secret};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, MethodResponse, ServiceContext};
 use crate::proto::etcdserverpb as pb;
 use crate::transport::wire::ProstResponse;
@@ -11,7 +11,7 @@ use almadia_store::RequiredPermission;
 use tonic::Status;
 
 /// Stores new random bytes as the password hash of [`SECRET_USER`], which invalidates all simple tokens.
-pub(super) async fn replace<B: Backend, A>(
+pub(super) async fn replace<B: ApiBackend, A>(
     shared: &ServiceContext<B>,
     caller: &Caller,
     answer: impl FnOnce(Option<pb::ResponseHeader>) -> A,
@@ -41,7 +41,7 @@ pub(super) async fn replace<B: Backend, A>(
 }
 
 /// Guards the deletion of [`SECRET_USER`], which would restore the original secret. Enabling auth generates a new one.
-pub(super) async fn check_deletion<B: Backend>(
+pub(super) async fn check_deletion<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: &Caller,
 ) -> Result<(), Status> {

@@ -2,7 +2,7 @@
 
 use super::token_secret;
 use crate::auth::{SECRET_USER, base64};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
@@ -15,7 +15,7 @@ use prost::Message;
 use tonic::Status;
 
 /// Adds a user. A password takes precedence over a hash. With neither, the password is empty, as in etcd.
-pub(super) async fn add<B: Backend>(
+pub(super) async fn add<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserAddRequest,
@@ -51,7 +51,7 @@ pub(super) async fn add<B: Backend>(
 
 /// Sets a password, which invalidates the user's tokens. An empty password locks the account, as in etcd: the command
 /// carries an empty hash, which no password matches on a member of any release.
-pub(super) async fn change_password<B: Backend>(
+pub(super) async fn change_password<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserChangePasswordRequest,
@@ -78,7 +78,7 @@ pub(super) async fn change_password<B: Backend>(
     Ok(shared.change(&caller, kind, len, answer).await?)
 }
 
-impl<B: Backend> ServiceContext<B> {
+impl<B: ApiBackend> ServiceContext<B> {
     async fn has_no_password(&self, caller: &Caller, name: &str) -> Result<bool, ApiError> {
         let view = self
             .authorize(caller, Freshness::Linearizable, RequiredPermission::Root)
@@ -100,7 +100,7 @@ impl<B: Backend> ServiceContext<B> {
 }
 
 /// Returns the roles of a user. Users may see their own.
-pub(super) async fn get<B: Backend>(
+pub(super) async fn get<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserGetRequest,
@@ -125,7 +125,7 @@ pub(super) async fn get<B: Backend>(
 }
 
 /// Returns the names of all users.
-pub(super) async fn list<B: Backend>(
+pub(super) async fn list<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::AuthUserListRequest,
@@ -142,7 +142,7 @@ pub(super) async fn list<B: Backend>(
 }
 
 /// Deletes a user, which invalidates the user's tokens.
-pub(super) async fn delete<B: Backend>(
+pub(super) async fn delete<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserDeleteRequest,
@@ -157,7 +157,7 @@ pub(super) async fn delete<B: Backend>(
 }
 
 /// Grants a role to a user.
-pub(super) async fn grant_role<B: Backend>(
+pub(super) async fn grant_role<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserGrantRoleRequest,
@@ -172,7 +172,7 @@ pub(super) async fn grant_role<B: Backend>(
 }
 
 /// Revokes a role from a user.
-pub(super) async fn revoke_role<B: Backend>(
+pub(super) async fn revoke_role<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AuthUserRevokeRoleRequest,

@@ -4,15 +4,16 @@
 
 mod urls;
 
-use crate::backend::{Backend, ClusterMember};
-use crate::context::{Call, Caller, MethodResponse, RootPermit, ServiceContext};
+use crate::backend::{ApiBackend, ClusterMember};
+use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use crate::slow::request_trace;
 use crate::transport::wire::ProstResponse;
 use almadia_command::{MemberId, Revision};
+use almadia_member::ChangeResult;
 use almadia_member::access::Freshness;
-use almadia_member::{ChangeResult, MemberChangeError};
+use almadia_member::internal::MembershipChange;
 use almadia_store::RequiredPermission;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -43,7 +44,7 @@ pub(crate) async fn serve<B: Backend>(
 const RECOVERY_MAX: Duration = Duration::from_secs(3);
 
 /// Lists the members in ID order. The read is linearizable only on request, and the header has no revision.
-pub(crate) async fn member_list<B: Backend>(
+pub(crate) async fn member_list<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MemberListRequest,
@@ -67,15 +68,17 @@ pub(crate) async fn member_list<B: Backend>(
 }
 
 /// Adds a member; its name stays empty until it has started.
-async fn member_add<B: Backend>(
+async fn member_add<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MemberAddRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MemberAddResponse>>, Status> {
     let peer_urls = urls::check(&request.peer_ur_ls)?;
-    let root = shared.membership_permit(&caller).await?;
-    let changed = shared.backend.add_member(&root, peer_urls, request.is_learner);
-    let ChangeResult { member, members } = shared.await_change(&caller, changed).await?;
+    let change = MembershipChange::Add {
+        peer_urls,
+        is_learner: request.is_learner,
+    };
+    let ChangeResult { member, members } = shared.change_membership(&caller, change).await?;
     let members = by_id(members);
     let added = members.iter().find(|added| added.id == member.get()).cloned();
     let response = pb::MemberAddResponse {
@@ -87,14 +90,13 @@ async fn member_add<B: Backend>(
 }
 
 /// Removes a member permanently.
-async fn member_remove<B: Backend>(
+async fn member_remove<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MemberRemoveRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MemberRemoveResponse>>, Status> {
-    let root = shared.membership_permit(&caller).await?;
-    let changed = shared.backend.remove_member(&root, MemberId(request.id));
-    let changed = shared.await_change(&caller, changed).await?;
+    let change = MembershipChange::Remove(MemberId(request.id));
+    let changed = shared.change_membership(&caller, change).await?;
     let response = pb::MemberRemoveResponse {
         header: Some(shared.change_header()),
         members: by_id(changed.members),
@@ -103,17 +105,14 @@ async fn member_remove<B: Backend>(
 }
 
 /// Sets the URLs at which peers reach a member.
-async fn member_update<B: Backend>(
+async fn member_update<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MemberUpdateRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MemberUpdateResponse>>, Status> {
     let peer_urls = urls::check(&request.peer_ur_ls)?;
-    let root = shared.membership_permit(&caller).await?;
-    let changed = shared
-        .backend
-        .update_member(&root, MemberId(request.id), peer_urls);
-    let changed = shared.await_change(&caller, changed).await?;
+    let change = MembershipChange::Update(MemberId(request.id), peer_urls);
+    let changed = shared.change_membership(&caller, change).await?;
     let response = pb::MemberUpdateResponse {
         header: Some(shared.change_header()),
         members: by_id(changed.members),
@@ -122,14 +121,13 @@ async fn member_update<B: Backend>(
 }
 
 /// Promotes a learner to a voter.
-async fn member_promote<B: Backend>(
+async fn member_promote<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MemberPromoteRequest,
 ) -> Result<MethodResponse<ProstResponse<pb::MemberPromoteResponse>>, Status> {
-    let root = shared.membership_permit(&caller).await?;
-    let changed = shared.backend.promote_member(&root, MemberId(request.id));
-    let changed = shared.await_change(&caller, changed).await?;
+    let change = MembershipChange::Promote(MemberId(request.id));
+    let changed = shared.change_membership(&caller, change).await?;
     let response = pb::MemberPromoteResponse {
         header: Some(shared.change_header()),
         members: by_id(changed.members),
@@ -137,25 +135,15 @@ async fn member_promote<B: Backend>(
     Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
-impl<B: Backend> ServiceContext<B> {
-    /// Authorizes a membership change with a linearizable read, because the leader rechecks the user but not the token.
-    async fn membership_permit(&self, caller: &Caller) -> Result<RootPermit, ApiError> {
-        self.root_permit(caller, Freshness::Linearizable).await
-    }
-
-    async fn await_change(
+impl<B: ApiBackend> ServiceContext<B> {
+    async fn change_membership(
         &self,
         caller: &Caller,
-        change: impl Future<Output = Result<ChangeResult, MemberChangeError>>,
+        change: MembershipChange,
     ) -> Result<ChangeResult, ApiError> {
-        let changed = request_trace::on_change(change).await;
-        // The member also reports a timeout if the leader has denied the permission.
-        if changed == Err(MemberChangeError::TimedOut)
-            && let Err(denied @ ApiError::Auth(_)) = self.root_permit(caller, Freshness::Local).await
-        {
-            return Err(denied);
-        }
-        Ok(changed?)
+        // Linearizable, because the leader rechecks the user but not the token.
+        let root = self.root_permit(caller, Freshness::Linearizable).await?;
+        Ok(request_trace::on_change(self.backend.change_membership(&root, change)).await?)
     }
 
     fn change_header(&self) -> pb::ResponseHeader {

@@ -3,7 +3,7 @@
 //! Each response is a [`chunked_body`], so a client that stops reading loses the response and its memory permit.
 
 use super::session::HistorySession;
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::transport::chunked_body::{self, UnsentData};
 use crate::transport::wire;
 use bytes::Bytes;
@@ -23,7 +23,7 @@ struct HistoryBody {
 }
 
 /// Returns the HTTP response of a stream. The session runs only while the connection asks for more data.
-pub(super) fn respond<B: Backend>(session: HistorySession<B>, body_timeout: Duration) -> Response<Body> {
+pub(super) fn respond<B: ApiBackend>(session: HistorySession<B>, body_timeout: Duration) -> Response<Body> {
     let responses = stream::try_unfold(session, move |mut session| async move {
         let next = session.next().await?.map(|(response, permit)| {
             let mut rest = UnsentData::default();

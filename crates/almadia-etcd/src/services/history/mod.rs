@@ -9,7 +9,7 @@ pub(crate) mod retention;
 mod selection;
 mod session;
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
@@ -25,7 +25,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -37,7 +37,10 @@ pub(crate) async fn serve<B: Backend>(
     })
 }
 
-async fn changes<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Result<Response<Body>, Status> {
+async fn changes<B: ApiBackend>(
+    shared: &Arc<ServiceContext<B>>,
+    call: Call,
+) -> Result<Response<Body>, Status> {
     let (caller, wants_leader) = (call.caller(), call.wants_leader());
     let request = call.message(shared).await?;
     let session = HistorySession::begin(shared.clone(), caller.clone(), request, wants_leader).await?;
@@ -54,13 +57,13 @@ fn retained_status(refusal: Refusal) -> Status {
     }
 }
 
-fn now_ms<B: Backend>(shared: &ServiceContext<B>, view: &View) -> u64 {
+fn now_ms<B: ApiBackend>(shared: &ServiceContext<B>, view: &View) -> u64 {
     let now_ms = shared.backend.cluster_time_ms();
     now_ms.unwrap_or_else(crate::auth::now_ms).max(view.time_ms())
 }
 
 /// Resolves a time to a revision. Any user may call this, because response headers expose the revision too.
-async fn revision_at<B: Backend>(
+async fn revision_at<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::RevisionAtRequest,

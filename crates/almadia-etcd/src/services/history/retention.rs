@@ -1,7 +1,7 @@
 //! Serves the Retention service: the policy and the extent of the retained history.
 
 use super::selection::{KeySelection, ReadAccess};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
@@ -20,7 +20,7 @@ use tonic::codegen::http::Response;
 type StatusResponse = Result<MethodResponse<ProstResponse<pb::RetentionStatus>>, Status>;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -32,7 +32,7 @@ pub(crate) async fn serve<B: Backend>(
     })
 }
 
-pub(crate) async fn get<B: Backend>(
+pub(crate) async fn get<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::RetentionGetRequest,
@@ -48,7 +48,7 @@ pub(crate) async fn get<B: Backend>(
     Ok(MethodResponse::unlogged(ProstResponse(status(shared, &view)?)))
 }
 
-async fn set<B: Backend>(
+async fn set<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::RetentionSetRequest,
@@ -89,7 +89,7 @@ fn change_of(request: pb::RetentionSetRequest, earlier: &RetentionPolicy) -> Res
     }
 }
 
-fn status<B: Backend>(
+fn status<B: ApiBackend>(
     shared: &ServiceContext<B>,
     view: &AuthorizedView,
 ) -> Result<pb::RetentionStatus, ApiError> {

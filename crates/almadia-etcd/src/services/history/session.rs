@@ -2,7 +2,7 @@
 
 use super::encode::EncodedResponse;
 use super::reader::{ChangeReader, Cursor, HistoryBatch};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, ServiceContext};
 use crate::error::ApiError;
 use crate::limits::Slot;
@@ -61,7 +61,7 @@ struct ChangeStream<B> {
     log_time: (u64, Instant),
 }
 
-impl<B: Backend> HistorySession<B> {
+impl<B: ApiBackend> HistorySession<B> {
     /// Waits for a read barrier, and checks the request.
     pub(super) async fn begin(
         shared: Arc<ServiceContext<B>>,
@@ -123,7 +123,7 @@ impl<B: Backend> HistorySession<B> {
     }
 }
 
-impl<B: Backend> ChangeStream<B> {
+impl<B: ApiBackend> ChangeStream<B> {
     async fn next(&mut self) -> Result<ReservedResponse, Status> {
         loop {
             if self.is_caught_up {

@@ -7,7 +7,7 @@
 pub(crate) mod queue;
 pub(crate) mod waiter;
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::v3lockpb as pb;
@@ -22,7 +22,7 @@ use tonic::codegen::http::Response;
 use waiter::{WaitRequest, acquire};
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -42,7 +42,7 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 /// Waits until the caller's lease holds the lock. If the call ends otherwise, its key is deleted.
-async fn lock<B: Backend>(
+async fn lock<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::LockRequest,
@@ -64,7 +64,7 @@ async fn lock<B: Backend>(
 }
 
 /// Releases a lock. Succeeds even if the key does not exist.
-async fn unlock<B: Backend>(
+async fn unlock<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     caller: Caller,
     request: pb::UnlockRequest,

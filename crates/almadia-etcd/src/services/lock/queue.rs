@@ -2,7 +2,7 @@
 //!
 //! Users of that package therefore share these queues. The lease ID is hexadecimal, and the oldest key is first.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::WriteResult;
 use crate::context::{Caller, GuardedWatches, ServiceContext, WriteError};
 use crate::error::ApiError;
@@ -90,7 +90,7 @@ pub(crate) fn step(kind: OperationKind) -> Operation {
     Operation { kind: Some(kind) }
 }
 
-impl<B: Backend> LockQueue<B> {
+impl<B: ApiBackend> LockQueue<B> {
     pub(crate) fn new(shared: &Arc<ServiceContext<B>>, caller: Caller, name: &[u8]) -> Self {
         let mut prefix = BytesMut::with_capacity(name.len() + 1);
         prefix.extend_from_slice(name);

@@ -4,7 +4,7 @@
 //! therefore belongs to the call that wrote it last: a call succeeds only with its own version, and deletes no other.
 
 use super::queue::{LockQueue, QueuePosition, created_at, delete_if, service_status};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{CLEANUP_WAIT_MAX, WriteError};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb::ResponseHeader;
@@ -46,7 +46,7 @@ pub(crate) struct LockGrant {
 type WaitResult = Result<(LockGrant, oneshot::Sender<()>), WriteError>;
 
 /// Waits until the caller's key is the first. If this fails or is dropped, the key is deleted.
-pub(crate) async fn acquire<B: Backend>(
+pub(crate) async fn acquire<B: ApiBackend>(
     queue: LockQueue<B>,
     request: WaitRequest,
 ) -> Result<LockGrant, Status> {
@@ -77,7 +77,7 @@ struct LockWaiter<B> {
     _registration: watch::Receiver<()>,
 }
 
-impl<B: Backend> LockWaiter<B> {
+impl<B: ApiBackend> LockWaiter<B> {
     async fn run(mut self) {
         let principal = self.queue.shared().principal(&self.queue.caller);
         let error = match self.wait().await {
@@ -177,7 +177,7 @@ impl<B: Backend> LockWaiter<B> {
     }
 }
 
-async fn clean_up<B: Backend>(queue: &LockQueue<B>, principal: &Principal, command: Kind) {
+async fn clean_up<B: ApiBackend>(queue: &LockQueue<B>, principal: &Principal, command: Kind) {
     let mut delay = RETRY_DELAY_MIN;
     while let Err(error) = queue.shared().clean_up(principal, command.clone()).await {
         if matches!(error.api_error(), ApiError::LeaseNotFound | ApiError::Stopped) {

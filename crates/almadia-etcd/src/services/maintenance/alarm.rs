@@ -1,6 +1,6 @@
 //! Lists, raises and clears alarms.
 
-use crate::backend::{self, Backend, active_alarms, own_alarms};
+use crate::backend::{self, ApiBackend, active_alarms, own_alarms};
 use crate::context::{Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
@@ -13,7 +13,7 @@ use prost::Message;
 use tonic::Status;
 
 /// Lists, raises or clears alarms. An unknown action gets an empty response, as in etcd.
-pub(crate) async fn alarm<B: Backend>(
+pub(crate) async fn alarm<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::AlarmRequest,
@@ -67,7 +67,7 @@ fn own_cleared(status: &backend::Status, change: &AlarmChange) -> Option<Alarm> 
     })
 }
 
-async fn list<B: Backend>(
+async fn list<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: &Caller,
     request: &pb::AlarmRequest,
@@ -103,7 +103,7 @@ async fn list<B: Backend>(
     Ok(answer(shared, wanted))
 }
 
-fn answer<B: Backend>(
+fn answer<B: ApiBackend>(
     shared: &ServiceContext<B>,
     alarms: impl Iterator<Item = Alarm>,
 ) -> ProstResponse<pb::AlarmResponse> {

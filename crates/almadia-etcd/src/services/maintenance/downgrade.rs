@@ -3,7 +3,7 @@
 //! Versions refer to the emulated etcd release. The target is stored in the log and reported by Status and `/version`.
 //! Almadia's file formats are versioned separately.
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::config::Config;
 use crate::context::{Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
@@ -17,7 +17,7 @@ use prost::Message;
 use tonic::Status;
 
 /// Validates, enables or cancels a downgrade. Cancelling succeeds even if none is enabled, as in etcd.
-pub(crate) async fn downgrade<B: Backend>(
+pub(crate) async fn downgrade<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::DowngradeRequest,
@@ -53,7 +53,7 @@ pub(crate) async fn downgrade<B: Backend>(
 }
 
 /// Builds the response, which has the major and minor cluster version from before the request.
-fn answer<B: Backend>(
+fn answer<B: ApiBackend>(
     shared: &ServiceContext<B>,
     view: &View,
     header: pb::ResponseHeader,

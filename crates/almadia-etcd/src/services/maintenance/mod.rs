@@ -9,7 +9,7 @@ mod status;
 
 pub(crate) use downgrade::cluster_version;
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
@@ -25,7 +25,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,
@@ -48,7 +48,7 @@ pub(crate) async fn serve<B: Backend>(
 }
 
 /// Transfers leadership if this member is the leader, and waits for the transfer to complete.
-async fn move_leader<B: Backend>(
+async fn move_leader<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::MoveLeaderRequest,
@@ -63,7 +63,7 @@ async fn move_leader<B: Backend>(
 }
 
 /// Waits until the space of all compacted revisions is reclaimed. The member keeps serving requests.
-async fn defragment<B: Backend>(
+async fn defragment<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::DefragmentRequest,
@@ -86,7 +86,7 @@ async fn defragment<B: Backend>(
 }
 
 /// Hashes this member's history up to a revision. 0 selects the current revision, and a negative one hashes nothing.
-async fn hash_kv<B: Backend>(
+async fn hash_kv<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     request: pb::HashKvRequest,
@@ -123,7 +123,7 @@ fn compacted_at(view: &View, asked: i64) -> Revision {
 }
 
 /// Hashes this member's entire store.
-async fn hash<B: Backend>(
+async fn hash<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::HashRequest,

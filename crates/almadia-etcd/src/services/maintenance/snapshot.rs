@@ -1,6 +1,6 @@
 //! Streams the whole store in etcd's format or Almadia's, followed by its SHA-256.
 
-use crate::backend::{Backend, Backup};
+use crate::backend::{ApiBackend, Backup};
 use crate::context::{Call, Caller, RootPermit, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::{SNAPSHOT_WARNING, etcdserverpb as pb};
@@ -60,7 +60,7 @@ enum SnapshotSource {
 }
 
 /// Opens a snapshot and streams it.
-pub(crate) async fn serve<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
+pub(crate) async fn serve<B: ApiBackend>(shared: &Arc<ServiceContext<B>>, call: Call) -> Response<Body> {
     let is_for_job = call.is_from_backup_job();
     let caller = call.caller();
     let (root, source, unconfirmed) = match open(shared, call).await {
@@ -94,7 +94,7 @@ pub(crate) async fn serve<B: Backend>(shared: &Arc<ServiceContext<B>>, call: Cal
     response
 }
 
-async fn open<B: Backend>(
+async fn open<B: ApiBackend>(
     shared: &ServiceContext<B>,
     call: Call,
 ) -> Result<(RootPermit, SnapshotSource, Option<UnconfirmedSnapshot>), Status> {
@@ -108,7 +108,7 @@ async fn open<B: Backend>(
     Ok((root, source, unconfirmed))
 }
 
-async fn open_source<B: Backend>(
+async fn open_source<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: &Caller,
     root: &RootPermit,

@@ -1,7 +1,7 @@
 //! Serves the Status method.
 
 use super::cluster_version;
-use crate::backend::{self, Backend, IsolatedPeers, active_alarms};
+use crate::backend::{self, ApiBackend, IsolatedPeers, active_alarms};
 use crate::context::{Caller, MethodResponse, ServiceContext};
 use crate::error::{ApiError, NO_LEADER};
 use crate::proto::etcdserverpb as pb;
@@ -26,7 +26,7 @@ const CATCHING_UP: &str = "etcdserver: member is catching up with the leader";
 ///
 /// Clients assume that the revision is recent, because etcd serves only after catching up. A member that is still
 /// catching up reports that in `errors`. If it has neither data nor an alarm to report, the request fails.
-pub(crate) async fn status<B: Backend>(
+pub(crate) async fn status<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
     _request: pb::StatusRequest,
@@ -79,7 +79,7 @@ pub(crate) async fn status<B: Backend>(
     Ok(MethodResponse::unlogged(ProstResponse(response)))
 }
 
-fn errors<B: Backend>(shared: &ServiceContext<B>, member: &backend::Status, view: &View) -> Vec<String> {
+fn errors<B: ApiBackend>(shared: &ServiceContext<B>, member: &backend::Status, view: &View) -> Vec<String> {
     let mut errors = Vec::new();
     if let Some(cut_off) = shared.cut_off() {
         errors.push(faults::ENABLED.to_owned());

@@ -5,7 +5,7 @@
 
 use super::large_reply::{LargeReply, WriteProgress};
 use super::session::{OutgoingReply, WatchSession};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::transport::backlog::Backlog;
 use bytes::Bytes;
 use http_body::Frame;
@@ -28,7 +28,7 @@ pub(super) struct WatchBody<B> {
     is_over: bool,
 }
 
-impl<B: Backend> WatchBody<B> {
+impl<B: ApiBackend> WatchBody<B> {
     pub(super) fn new(session: WatchSession<B>, backlog: Backlog) -> Self {
         Self {
             session,
@@ -72,7 +72,7 @@ impl<B: Backend> WatchBody<B> {
     }
 }
 
-impl<B: Backend> http_body::Body for WatchBody<B> {
+impl<B: ApiBackend> http_body::Body for WatchBody<B> {
     type Data = Bytes;
     type Error = Status;
 

@@ -11,7 +11,7 @@ mod revisions;
 mod session;
 mod ticker;
 
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Call, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
@@ -28,7 +28,7 @@ use tonic::body::Body;
 use tonic::codegen::http::Response;
 
 /// Dispatches a call; returns `None` for an unknown method.
-pub(crate) async fn serve<B: Backend>(
+pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
     call: Call,

@@ -5,7 +5,7 @@ use super::reply::WatchReply;
 use super::revisions::EventResponses;
 use super::ticker::Ticker;
 use super::{DUPLICATE_ID, range_of, refusal_text, watch_of};
-use crate::backend::Backend;
+use crate::backend::ApiBackend;
 use crate::context::{Caller, CheckedDelivery, GuardedWatches, ServiceContext, need_to_watch};
 use crate::error::ApiError;
 use crate::limits::Slot;
@@ -96,7 +96,7 @@ struct ClientWatch {
     _place: Slot,
 }
 
-impl<B: Backend> WatchSession<B> {
+impl<B: ApiBackend> WatchSession<B> {
     pub(super) fn new(
         shared: Arc<ServiceContext<B>>,
         caller: Caller,

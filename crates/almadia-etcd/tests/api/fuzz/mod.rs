@@ -141,7 +141,7 @@ fn fuzz(service: &str, behind: FuzzBackend) {
                     world.start_all().await;
                     world.leader().await;
                     let id = world.ids()[0];
-                    let member = Arc::new(world.member(id));
+                    let member = Arc::new(almadia_etcd::internal::MemberBackend(world.member(id)));
                     attack.on(ApiService::new(member, Config::default())).await;
                     world.crash(id).await;
                 }

@@ -6,6 +6,7 @@ use almadia_command::{
     Actor, AuthChange, AuthChangeKind, AuthEnable, Command, Kind, LeaseGrant, MemberId, Permission, Put,
     RoleGrantPermission, RoleName, UserAdd, UserChangePassword, UserRole,
 };
+use almadia_etcd::internal::MemberBackend;
 use almadia_etcd::proto::etcdserverpb as pb;
 use almadia_etcd::{ApiService, Member};
 use almadia_test_cluster::TestCluster;
@@ -120,8 +121,11 @@ impl Cluster {
         almadia_test_cluster::drop_log(&self.leader).await;
     }
 
-    pub fn edge(&self, id: MemberId) -> ApiService<Member> {
-        ApiService::new(Arc::new(self.world.member(id)), crate::auth::config())
+    pub fn edge(&self, id: MemberId) -> ApiService<MemberBackend> {
+        ApiService::new(
+            Arc::new(MemberBackend(self.world.member(id))),
+            crate::auth::config(),
+        )
     }
 
     pub async fn put(&self, key: &str, value_bytes: usize) {

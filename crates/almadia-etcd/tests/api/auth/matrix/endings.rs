@@ -9,8 +9,9 @@ use crate::raw::RawCodec;
 use almadia_command::{
     AuthChangeKind, DeleteRange, Kind, LeaseGrant, LeaseRevoke, MemberId, Range, RoleName, UserRole,
 };
+use almadia_etcd::internal::MemberBackend;
 use almadia_etcd::proto::{etcdserverpb as pb, v3electionpb, v3lockpb};
-use almadia_etcd::{ApiService, Jwt, Member, TokenKind};
+use almadia_etcd::{ApiService, Jwt, TokenKind};
 use bytes::Bytes;
 use futures_util::{StreamExt, future::join_all, stream};
 use prost::Message;
@@ -160,7 +161,7 @@ impl Fixture {
     /// Starts a call. A stream counts as served with its second message.
     async fn begin(
         &self,
-        api: &ApiService<Member>,
+        api: &ApiService<MemberBackend>,
         call: WaitingCall,
         header: Option<(&'static str, &str)>,
     ) -> JoinHandle<Result<(), Status>> {
@@ -221,10 +222,10 @@ impl Fixture {
     }
 }
 
-fn api(cluster: &Cluster, id: MemberId) -> ApiService<Member> {
+fn api(cluster: &Cluster, id: MemberId) -> ApiService<MemberBackend> {
     let mut config = crate::auth::config();
     config.auth.tokens = TokenKind::Jwt(Jwt::new("HS256", Some(&[7; 32]), None, 3600 * SECOND).unwrap());
-    ApiService::new(Arc::new(cluster.world.member(id)), config)
+    ApiService::new(Arc::new(MemberBackend(cluster.world.member(id))), config)
 }
 
 async fn outcome(task: JoinHandle<Result<(), Status>>) -> String {

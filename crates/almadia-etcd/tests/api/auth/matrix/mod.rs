@@ -8,6 +8,8 @@ mod streams;
 mod transport;
 
 use almadia_command::{AuthChangeKind, Author, MemberId, RoleName};
+use almadia_member::MemberChangeError;
+use almadia_member::internal::{MembershipChange, RequestError, change_membership};
 use cluster::{Cluster, Tokens};
 use futures_util::future::join_all;
 use routes::{RequiredPrivilege, Route, rpc};
@@ -312,17 +314,29 @@ async fn leader_authorizes_forwarded_membership_change() {
     ] {
         let author = Author::client(user, certificate, "10.0.0.1:7").encode_bytes();
         let urls = vec![format!("http://{user}-{certificate}:2380")];
-        let result = follower
-            .update_member_by(author, follower.id(), urls.clone())
+        let change = MembershipChange::Update(follower.id(), urls.clone());
+        let result = change_membership(&follower, author.clone(), change.clone()).await;
+        // The released method has no error for it, and its adapter to the services restores that.
+        let released = follower
+            .update_member_by(author.clone(), follower.id(), urls.clone())
             .await;
+        assert_eq!(
+            released.err(),
+            (!is_permitted).then_some(MemberChangeError::TimedOut)
+        );
+        let adapted = almadia_etcd::internal::ApiBackend::change_membership(&follower, author, change);
+        assert_eq!(adapted.await.err(), result.clone().err());
         let is_changed = cluster
             .leader
             .members()
             .iter()
             .any(|member| member.info.peer_urls == urls);
         assert_eq!(
-            (result.is_ok(), is_changed),
-            (is_permitted, is_permitted),
+            (result.err(), is_changed),
+            (
+                (!is_permitted).then_some(RequestError::PermissionDenied),
+                is_permitted
+            ),
             "{urls:?}"
         );
     }

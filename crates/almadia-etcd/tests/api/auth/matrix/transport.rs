@@ -2,8 +2,9 @@
 
 use super::routes::{Payload, Route};
 use crate::auth::methods::WATCH;
+use almadia_etcd::ApiService;
+use almadia_etcd::internal::MemberBackend;
 use almadia_etcd::proto::etcdserverpb as pb;
-use almadia_etcd::{ApiService, Member};
 use bytes::Bytes;
 use http_body::Body as _;
 use prost::Message;
@@ -13,7 +14,11 @@ use tonic::codegen::{Service, http};
 use tonic::{Request, Status, Streaming};
 
 /// Returns the first part of the response, or the text of the error.
-pub async fn send(edge: &ApiService<Member>, route: &Route, token: Option<&str>) -> Result<Bytes, String> {
+pub async fn send(
+    edge: &ApiService<MemberBackend>,
+    route: &Route,
+    token: Option<&str>,
+) -> Result<Bytes, String> {
     let (method, body) = match route.payload {
         Payload::Grpc(_) => return next(route, &mut open(edge, route, token).await?).await,
         Payload::Json(json) => ("POST", json),
@@ -35,7 +40,7 @@ pub async fn send(edge: &ApiService<Member>, route: &Route, token: Option<&str>)
 
 /// Calls an RPC.
 pub async fn open(
-    edge: &ApiService<Member>,
+    edge: &ApiService<MemberBackend>,
     route: &Route,
     token: Option<&str>,
 ) -> Result<Streaming<Bytes>, String> {

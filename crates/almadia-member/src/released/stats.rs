@@ -2,7 +2,6 @@
 //!
 //! New code writes metrics with [`Member::write_metrics`].
 
-use crate::gate::ResourceLimit;
 use crate::member::{Member, Status};
 use crate::membership::reconcile::ReconcileCounters;
 use crate::metrics::RequestMetrics;
@@ -104,9 +103,9 @@ impl Member {
                 quota_bytes: files.quota_bytes.get(),
             },
             gates: [
-                inner.storage.gate().is_disk_low(),
-                inner.storage.gate().is_reached(ResourceLimit::Memory),
-                inner.storage.gate().is_reached(ResourceLimit::Quota),
+                self.admission_state().disk.is_low(),
+                self.admission_state().memory.rejects_puts(),
+                self.admission_state().quota.rejects_puts(),
             ],
             course: inner.membership.reconcile_counters(),
             recovered: self.has_recovered(),
