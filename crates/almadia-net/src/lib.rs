@@ -4,3 +4,9 @@ pub mod dns;
 pub mod initial_cluster;
 pub mod tls;
 pub mod url;
+
+/// Items for Almadia's own crates, without a compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::tls::connector::{TlsFailure, connect_tls};
+}

@@ -10,6 +10,7 @@ mod frame;
 mod handshake;
 mod listener;
 mod pump;
+mod refusal;
 mod resolver;
 mod reverse;
 mod socket;

@@ -15,7 +15,8 @@ use tokio::time::timeout;
 /// Timeout of the leader's response, which must fit into a bootstrap exchange.
 const LEADER_MAX: Duration = Duration::from_secs(2);
 
-/// The hint sent to a joining member if the cluster's membership is managed manually.
+/// The hint sent to a joining member if the cluster's membership is managed manually. It is a constant of the peer
+/// protocol: the receiver replaces it with its own message.
 pub(crate) const BY_HAND: &str = "run 'member add' with this member's peer URL; if another member had that URL, run 'member remove' for it first";
 
 impl Admission for Member {

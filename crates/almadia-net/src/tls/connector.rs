@@ -8,7 +8,6 @@ use super::settings::{TlsError, TlsFiles, TlsSettings};
 use super::suites;
 use super::trust::{self, AllowedNames, NoVerifier};
 use super::validity::ValidityPeriods;
-use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -191,13 +190,63 @@ impl Connector {
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
-        let name = server_name(host)?;
-        let connector = TlsConnector::from(self.config(protocols));
-        match connector.connect(name, io).await {
-            Ok(stream) => Ok(Box::new(stream)),
-            Err(error) => Err(not_connected(&error, host)),
+        let connected = connect_tls(self, host, io, protocols).await;
+        connected.map_err(|TlsFailure { reason, .. }| TlsConnectError { reason })
+    }
+}
+
+/// Why a TLS handshake has failed.
+#[derive(Debug)]
+pub struct TlsFailure {
+    /// A one-line error message with advice.
+    pub reason: String,
+    /// Whether either side has rejected a certificate.
+    pub is_certificate: bool,
+}
+
+impl TlsFailure {
+    /// Describes a rustls error for a client that dialed `host`.
+    pub fn new(error: &Error, host: &str) -> Self {
+        let is_certificate = match error {
+            Error::InvalidCertificate(_)
+            | Error::InvalidCertRevocationList(_)
+            | Error::NoCertificatesPresented => true,
+            Error::AlertReceived(alert) => rejects_certificate(*alert),
+            _ => false,
+        };
+        Self {
+            reason: wording(error, host),
+            is_certificate,
         }
     }
+}
+
+/// Performs [`Connector::connect`], with the cause of a failure.
+pub async fn connect_tls<IO>(
+    connector: &Connector,
+    host: &str,
+    io: IO,
+    protocols: &[&[u8]],
+) -> Result<Box<TlsStream<IO>>, TlsFailure>
+where
+    IO: AsyncRead + AsyncWrite + Unpin,
+{
+    let other = |reason| TlsFailure {
+        reason,
+        is_certificate: false,
+    };
+    let name = server_name(host).map_err(|error| other(error.reason))?;
+    let connected = TlsConnector::from(connector.config(protocols))
+        .connect(name, io)
+        .await;
+    connected.map(Box::new).map_err(
+        |error| match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(error) => TlsFailure::new(error, host),
+            None => other(format!(
+                "the server closed the connection during the TLS handshake ({error})"
+            )),
+        },
+    )
 }
 
 impl Refresh for Connector {
@@ -285,13 +334,18 @@ pub(super) fn system_bundle() -> Option<PathBuf> {
     named.into_iter().chain(usual).find(|path| Path::is_file(path))
 }
 
-fn not_connected(error: &io::Error, host: &str) -> TlsConnectError {
-    let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
-    let reason = tls.map_or_else(
-        || format!("the server closed the connection during the TLS handshake ({error})"),
-        |error| wording(error, host),
-    );
-    TlsConnectError { reason }
+fn rejects_certificate(alert: AlertDescription) -> bool {
+    matches!(
+        alert,
+        AlertDescription::CertificateRequired
+            | AlertDescription::UnknownCA
+            | AlertDescription::BadCertificate
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::CertificateExpired
+            | AlertDescription::CertificateRevoked
+            | AlertDescription::DecryptError
+            | AlertDescription::AccessDenied
+    )
 }
 
 /// Formats a rustls error for a client that dialed `host`.
@@ -332,15 +386,7 @@ pub fn wording(error: &Error, host: &str) -> String {
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
             "the server requires a client certificate; set --cert and --key".to_owned()
         }
-        Error::AlertReceived(
-            AlertDescription::UnknownCA
-            | AlertDescription::BadCertificate
-            | AlertDescription::CertificateUnknown
-            | AlertDescription::CertificateExpired
-            | AlertDescription::CertificateRevoked
-            | AlertDescription::DecryptError
-            | AlertDescription::AccessDenied,
-        ) => format!("the server rejected the client certificate: {error}"),
+Error::AlertReceived(alert) if rejects_certificate(*alert) => format!("the server rejected the client certificate: {error}"),
         other => format!("TLS handshake failed: {other}"),
     }
 }

@@ -9,7 +9,7 @@ mod acceptor;
 pub mod auto;
 pub mod certificate;
 mod chain;
-mod connector;
+pub(crate) mod connector;
 pub mod issue;
 mod names;
 mod pem;

@@ -7,9 +7,10 @@ mod lookup;
 mod spare;
 mod verify;
 
-use super::duplicates::{DUPLICATE_PREFIX, VerdictReceiver};
+use super::duplicates::VerdictReceiver;
 use super::handshake::{ConnectionPurpose, HandshakeError, RemotePeer};
 use super::pump::ConnectionResource;
+use super::refusal::RefusalCause;
 use super::resolver::{Resolve, SystemResolver};
 use super::reverse::Route;
 use super::socket::{PeerStream, RemoteAddress};
@@ -20,6 +21,7 @@ use almadia_command::MemberId;
 use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_member::bootstrap::InitialPeer;
 use almadia_member::handshake::Hello;
+use almadia_net::internal::{TlsFailure, connect_tls};
 use almadia_net::tls::Connector;
 use std::sync::Arc;
 use tokio::time::timeout;
@@ -40,6 +42,16 @@ enum DialAttemptError {
     Unreachable(String),
     Dns(String),
     Refused(String),
+    Certificate(String),
+}
+
+impl From<TlsFailure> for DialAttemptError {
+    fn from(failure: TlsFailure) -> Self {
+        match failure.is_certificate {
+            true => Self::Certificate(failure.reason),
+            false => Self::Refused(failure.reason),
+        }
+    }
 }
 
 /// The URL that was dialed, and the error.
@@ -81,18 +93,18 @@ impl PeerDialer {
     /// Dials the peer's registered URLs, and records whether DNS or a certificate prevents that.
     async fn connect_to_registered(&self, urls: &[String], hello: &Hello) -> Result<Pipe, DialError> {
         let connected = self.connect_to(urls, hello).await;
-        let is_dns_or_certificate = match &connected {
-            Err((_, DialAttemptError::Dns(_))) => true,
-            // A peer's refusal has only its text.
-            Err((_, DialAttemptError::Refused(reason))) => reason.contains("certificate"),
-            _ => false,
-        };
+        let is_dns_or_certificate = matches!(
+            connected,
+            Err((_, DialAttemptError::Dns(_) | DialAttemptError::Certificate(_)))
+        );
         let name = hello.to_name.clone();
         let connected = connected.map_err(|(url, error)| match error {
             DialAttemptError::Unreachable(reason) | DialAttemptError::Dns(reason) => {
                 DialError::Unreachable { name, url, reason }
             }
-            DialAttemptError::Refused(reason) => DialError::Refused { name, reason },
+            DialAttemptError::Refused(reason) | DialAttemptError::Certificate(reason) => {
+                DialError::Refused { name, reason }
+            }
         });
         let error = connected.as_ref().err().filter(|_| is_dns_or_certificate);
         self.who
@@ -174,14 +186,17 @@ impl PeerDialer {
             .map_err(|error| {
                 match &error {
                     HandshakeError::RemovedByPeer => self.who.was_removed(),
-                    HandshakeError::RefusedByPeer(reason) if reason.starts_with(DUPLICATE_PREFIX) => {
+                    HandshakeError::RefusedByPeer(RefusalCause::Certificate, reason) => {
+                        return DialAttemptError::Certificate(reason.clone());
+                    }
+                    HandshakeError::RefusedByPeer(RefusalCause::Duplicate, reason) => {
                         // The first refusal is enough.
                         let _ = self.who.duplicate_refusal.set(reason.clone());
                     }
                     _ => {}
                 }
                 if let Some(alert) = error.tls_error() {
-                    return DialAttemptError::Refused(almadia_net::tls::wording(alert, &hello.to_name));
+                    return TlsFailure::new(alert, &hello.to_name).into();
                 }
                 match error.is_refusal() {
                     true => DialAttemptError::Refused(error.to_string()),
@@ -222,12 +237,9 @@ impl PeerDialer {
         let Some(tls) = &self.tls else {
             let reason =
                 "the peer URL is https://, but this member has no peer certificate; set --peer-cert-file";
-            return Err(DialAttemptError::Refused(reason.to_owned()));
+            return Err(DialAttemptError::Certificate(reason.to_owned()));
         };
-        match tls.connect(host, stream, &[]).await {
-            Ok(stream) => Ok(PeerStream::Dialed(stream)),
-            Err(error) => Err(DialAttemptError::Refused(error.reason)),
-        }
+        Ok(PeerStream::Dialed(connect_tls(tls, host, stream, &[]).await?))
     }
 }
 
@@ -264,7 +276,7 @@ fn keep(last: &mut Option<FailedAttempt>, next: FailedAttempt) {
     let rank = |(_, error): &FailedAttempt| match error {
         DialAttemptError::Unreachable(_) => 0,
         DialAttemptError::Dns(_) => 1,
-        DialAttemptError::Refused(_) => 2,
+        DialAttemptError::Refused(_) | DialAttemptError::Certificate(_) => 2,
     };
     if last.as_ref().is_none_or(|last| rank(last) <= rank(&next)) {
         *last = Some(next);

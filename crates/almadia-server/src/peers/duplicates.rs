@@ -3,6 +3,7 @@
 //! The process that answers at a member's registered peer URLs is the member, and any other one is a duplicate. While
 //! none answers there, the member may have moved, so its connections are accepted. `dialer/verify.rs` does the dialing.
 
+use super::refusal::DUPLICATE_PREFIX;
 use almadia_command::MemberId;
 use almadia_member::handshake::{Hello, PeerProcess};
 use std::collections::{BTreeMap, VecDeque};
@@ -10,9 +11,6 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
-
-/// The prefix of the rejection that makes a duplicate exit. It is part of the peer protocol.
-pub(super) const DUPLICATE_PREFIX: &str = "duplicate member: ";
 
 /// Maximum time that a suspected duplicate's handshake waits for verification. If confirmed later, it is disconnected.
 const VERDICT_WAIT_MAX: Duration = Duration::from_millis(800);

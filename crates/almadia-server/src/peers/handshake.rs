@@ -5,10 +5,11 @@
 use super::LocalPeer;
 use super::duplicates::{DuplicateError, VerdictReceiver};
 use super::frame::{FrameError, put_header, read_one};
+use super::refusal::RefusalCause;
 use almadia_command::MemberId;
 use almadia_member::handshake::{
     FirstFrame, HELLO_BYTES_MAX, Hello, HelloError, HelloRefusal, PeerProcess, admit, check, decode,
-    encode_refusal, encode_removed, is_joining, is_offering, is_probing,
+    encode_removed, is_joining, is_offering, is_probing,
 };
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -32,8 +33,8 @@ pub(super) enum HandshakeError {
     #[error(transparent)]
     Duplicate(#[from] DuplicateError),
     /// The peer rejected the connection.
-    #[error("{0}")]
-    RefusedByPeer(String),
+    #[error("{1}")]
+    RefusedByPeer(RefusalCause, String),
     /// The peer reported that this member was removed from the cluster.
     #[error("this member was removed from the cluster")]
     RemovedByPeer,
@@ -62,7 +63,7 @@ impl HandshakeError {
             self,
             Self::Refused(_)
                 | Self::Duplicate(_)
-                | Self::RefusedByPeer(_)
+                | Self::RefusedByPeer(..)
                 | Self::RemovedByPeer
                 | Self::CutOff
         )
@@ -127,11 +128,15 @@ where
                 keeps_several_offers: is_offering(&frame),
             })
         }
-        FirstFrame::Refusal(reason) => Err(HandshakeError::RefusedByPeer(reason)),
+        FirstFrame::Refusal(reason) => Err(HandshakeError::RefusedByPeer(
+            RefusalCause::decode(&frame, &reason),
+            reason,
+        )),
         FirstFrame::Removed(cluster) if cluster == ours.cluster => Err(HandshakeError::RemovedByPeer),
-        FirstFrame::Removed(cluster) => Err(HandshakeError::RefusedByPeer(format!(
-            "the peer reports a removal from a different cluster ({cluster})"
-        ))),
+        FirstFrame::Removed(cluster) => Err(HandshakeError::RefusedByPeer(
+            RefusalCause::Other,
+            format!("the peer reports a removal from a different cluster ({cluster})"),
+        )),
     }
 }
 
@@ -146,15 +151,18 @@ where
     let frame = read_one(stream, HELLO_BYTES_MAX).await?;
     let mut theirs = match decode(&frame)? {
         FirstFrame::Hello(theirs) => theirs,
-        FirstFrame::Refusal(reason) => return Err(HandshakeError::RefusedByPeer(reason)),
+        FirstFrame::Refusal(reason) => {
+            return Err(HandshakeError::RefusedByPeer(RefusalCause::Other, reason));
+        }
         FirstFrame::Removed(_) => {
             return Err(HandshakeError::RefusedByPeer(
+                RefusalCause::Other,
                 "expected a handshake request, but received a rejection".to_owned(),
             ));
         }
     };
     if who.cut().is_from(theirs.from) {
-        let _ = say(stream, &encode_refusal(CUT_OFF)).await;
+        let _ = say(stream, &RefusalCause::Other.encode(CUT_OFF)).await;
         return Err(HandshakeError::CutOff);
     }
     let ours = who.hello(MemberId(0), "", theirs.lane);
@@ -170,11 +178,11 @@ where
     };
     if let Err(refusal) = admit(&ours, &theirs, |id| who.knows_removed(id)) {
         // The other side logs it better: it knows which member it wanted to reach.
-        let told = match &refusal {
-            HelloRefusal::Removed { cluster, .. } => encode_removed(*cluster),
-            refusal => encode_refusal(&refusal.to_string()),
+        let response = match &refusal {
+            HelloRefusal::Removed { cluster, .. } => encode_removed(*cluster).to_vec(),
+            refusal => RefusalCause::Other.encode(&refusal.to_string()),
         };
-        let _ = say(stream, &told).await;
+        let _ = say(stream, &response).await;
         return Err(refusal.into());
     }
     let process = PeerProcess::of(&frame);
@@ -184,7 +192,11 @@ where
         None => Ok(None),
     };
     if let Err(duplicate) = &admitted {
-        let _ = say(stream, &encode_refusal(&duplicate.to_string())).await;
+        let cause = match duplicate {
+            DuplicateError::Running { .. } => RefusalCause::Duplicate,
+            _ => RefusalCause::Other,
+        };
+        let _ = say(stream, &cause.encode(&duplicate.to_string())).await;
     }
     let remote = RemotePeer {
         hello: theirs,
@@ -201,12 +213,12 @@ where
 }
 
 /// Responds to any hello with a rejection.
-pub(super) async fn refuse<S>(stream: &mut S, reason: &str) -> Result<(), FrameError>
+pub(super) async fn refuse<S>(stream: &mut S, cause: RefusalCause, reason: &str) -> Result<(), FrameError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     read_one(stream, HELLO_BYTES_MAX).await?;
-    say(stream, &encode_refusal(reason)).await
+    say(stream, &cause.encode(reason)).await
 }
 
 async fn say<S: AsyncWrite + Unpin>(stream: &mut S, frame: &[u8]) -> Result<(), FrameError> {

@@ -4,6 +4,7 @@
 //! aborted.
 
 use super::handshake::{ConnectionPurpose, HandshakeError, RemotePeer};
+use super::refusal::RefusalCause;
 use super::reverse::OfferedConnection;
 use super::socket::{PeerStream, RemoteAddress};
 use super::{
@@ -231,7 +232,11 @@ impl ListenerContext {
             // Without the reason, the peer would report this member as down.
             let _ = timeout(
                 CONNECT_MAX,
-                handshake::refuse(&mut shaken.stream, &failure.to_string()),
+                handshake::refuse(
+                    &mut shaken.stream,
+                    RefusalCause::Certificate,
+                    &failure.to_string(),
+                ),
             )
             .await;
             return Err(failure);
