@@ -80,10 +80,10 @@ pub enum MemberRestoreError {
 pub fn restore<R: Read>(
     disk: Arc<dyn Disk>,
     archive: Archive<R>,
-    wishes: RestoreOptions<'_>,
+    options: RestoreOptions<'_>,
     progress: impl FnMut(u64),
 ) -> Result<RestoredMember, MemberRestoreError> {
-    restore_with(&disk, archive.revision(), wishes, |beginning| {
+    restore_with(&disk, archive.revision(), options, |beginning| {
         archive.unpack(disk.clone(), Options::default(), Some(beginning), progress)
     })
 }
@@ -95,15 +95,15 @@ pub fn restore<R: Read>(
 pub fn restore_with(
     disk: &Arc<dyn Disk>,
     revision: Revision,
-    wishes: RestoreOptions<'_>,
+    options: RestoreOptions<'_>,
     unpack: impl FnOnce(RestoreOverrides) -> Result<Store, StorageError>,
 ) -> Result<RestoredMember, MemberRestoreError> {
     refuse_used(disk.as_ref())?;
-    let identity = identity_of(&wishes, revision.get())?;
-    let store = write_first_state(disk, &identity.initial, wishes.life, |beginning| {
+    let identity = identity_of(&options, revision.get())?;
+    let store = write_first_state(disk, &identity.initial, options.life, |beginning| {
         unpack(RestoreOverrides {
-            revisions_more: wishes.revisions_more,
-            mark_compacted: wishes.mark_compacted,
+            revisions_more: options.revisions_more,
+            mark_compacted: options.mark_compacted,
             ..beginning
         })
     })?;
@@ -152,15 +152,15 @@ fn refuse_used(disk: &dyn Disk) -> Result<(), MemberRestoreError> {
     Ok(())
 }
 
-fn identity_of(wishes: &RestoreOptions<'_>, revision: i64) -> Result<Identity, MemberRestoreError> {
-    let mut members = wishes.members.clone();
+fn identity_of(options: &RestoreOptions<'_>, revision: i64) -> Result<Identity, MemberRestoreError> {
+    let mut members = options.members.clone();
     members.sort();
     let list: Vec<String> = members
         .iter()
         .map(|(name, urls)| format!("{name}={}", urls.join(",")))
         .collect();
-    let all = format!("{} {revision} {}", wishes.group, list.join(" "));
-    let id_of = |what: &str| (wishes.digest)(format!("{what}\n{all}").as_bytes()).max(1);
+    let all = format!("{} {revision} {}", options.group, list.join(" "));
+    let id_of = |what: &str| (options.digest)(format!("{what}\n{all}").as_bytes()).max(1);
     let initial: Vec<InitialMember> = members
         .into_iter()
         .map(|(name, peer_urls)| InitialMember {
@@ -171,16 +171,16 @@ fn identity_of(wishes: &RestoreOptions<'_>, revision: i64) -> Result<Identity, M
             is_awaited: false,
         })
         .collect();
-    let own = initial.iter().find(|member| member.name == wishes.name);
+    let own = initial.iter().find(|member| member.name == options.name);
     let member = own.ok_or_else(|| MemberRestoreError::NotAMember {
-        name: wishes.name.clone(),
+        name: options.name.clone(),
         members: list.join(", "),
     })?;
     Ok(Identity {
-        group: wishes.group,
+        group: options.group,
         cluster: ClusterId(id_of("cluster")),
         member: member.id,
-        name: wishes.name.clone(),
+        name: options.name.clone(),
         initial,
     })
 }

@@ -85,8 +85,8 @@ impl KeysOnlyFlags {
     /// Extracts the flags from a request.
     pub fn of(request: &pb::TxnRequest) -> Self {
         let [success, failure] = [&request.success, &request.failure].map(|list| {
-            let wishes: Vec<RequestedValues> = list.iter().map(RequestedValues::of).collect();
-            wishes
+            let requests: Vec<RequestedValues> = list.iter().map(RequestedValues::of).collect();
+            requests
         });
         let all_want_values = success.iter().chain(&failure).all(RequestedValues::wants_values);
         Self {
@@ -94,7 +94,7 @@ impl KeysOnlyFlags {
         }
     }
 
-    fn wish(&self, succeeded: bool, position: usize) -> Option<&RequestedValues> {
+    fn requested(&self, succeeded: bool, position: usize) -> Option<&RequestedValues> {
         self.branches.as_ref()?[usize::from(!succeeded)].get(position)
     }
 }
@@ -261,16 +261,16 @@ impl SegmentBuilder {
     fn txn(&mut self, answer: TxnResult, values: &KeysOnlyFlags) {
         put_bool(2, answer.succeeded, &mut self.bytes);
         for (position, operation) in answer.responses.into_iter().enumerate() {
-            let wish = values.wish(answer.succeeded, position);
-            put_message(3, operation_len(&operation, wish), &mut self.bytes);
-            put_operation_head(&operation, wish, &mut self.bytes);
+            let requested = values.requested(answer.succeeded, position);
+            put_message(3, operation_len(&operation, requested), &mut self.bytes);
+            put_operation_head(&operation, requested, &mut self.bytes);
             match operation.answer {
                 CommandResponse::Range(answer) => {
-                    self.range(answer, matches!(wish, Some(RequestedValues::KeysOnly)))
+                    self.range(answer, matches!(requested, Some(RequestedValues::KeysOnly)))
                 }
                 CommandResponse::Put { prev } => self.records(2, prev, false),
                 CommandResponse::DeleteRange { deleted, prev } => self.delete_range(deleted, prev),
-                CommandResponse::Txn(nested) => with_nested(wish, |values| self.txn(nested, values)),
+                CommandResponse::Txn(nested) => with_nested(requested, |values| self.txn(nested, values)),
                 _ => {}
             }
         }
@@ -306,16 +306,16 @@ fn put_delete_range(deleted: i64, prev: &[Record], into: &mut impl BufMut) {
 /// Returns the encoded length of a `TxnResponse` without its header (fields: succeeded = 2, responses = 3).
 fn txn_len(answer: &TxnResult, values: &KeysOnlyFlags) -> usize {
     let responses: usize = operations(answer, values)
-        .map(|(operation, wish)| message_len(operation_len(operation, wish)))
+        .map(|(operation, requested)| message_len(operation_len(operation, requested)))
         .sum();
     bool_len(answer.succeeded) + responses
 }
 
 fn put_txn(answer: &TxnResult, values: &KeysOnlyFlags, into: &mut impl BufMut) {
     put_bool(2, answer.succeeded, into);
-    for (operation, wish) in operations(answer, values) {
-        put_message(3, operation_len(operation, wish), into);
-        put_operation(operation, wish, into);
+    for (operation, requested) in operations(answer, values) {
+        put_message(3, operation_len(operation, requested), into);
+        put_operation(operation, requested, into);
     }
 }
 
@@ -324,30 +324,32 @@ fn operations<'a>(
     values: &'a KeysOnlyFlags,
 ) -> impl Iterator<Item = (&'a OpResult, Option<&'a RequestedValues>)> {
     let with_position = answer.responses.iter().enumerate();
-    with_position.map(|(position, operation)| (operation, values.wish(answer.succeeded, position)))
+    with_position.map(|(position, operation)| (operation, values.requested(answer.succeeded, position)))
 }
 
 /// Returns the encoded length of a `ResponseOp` (fields: range = 1, put = 2, delete_range = 3, txn = 4). Each response
 /// header contains only the revision, except that a nested transaction has an empty header.
-fn operation_len(operation: &OpResult, wish: Option<&RequestedValues>) -> usize {
+fn operation_len(operation: &OpResult, requested: Option<&RequestedValues>) -> usize {
     message_len(
         operation_header(operation).map_or(message_len(0), |header| header_len(&header))
-            + operation_body_len(operation, wish),
+            + operation_body_len(operation, requested),
     )
 }
 
-fn operation_body_len(operation: &OpResult, wish: Option<&RequestedValues>) -> usize {
+fn operation_body_len(operation: &OpResult, requested: Option<&RequestedValues>) -> usize {
     match &operation.answer {
-        CommandResponse::Range(answer) => range_len(answer, matches!(wish, Some(RequestedValues::KeysOnly))),
+        CommandResponse::Range(answer) => {
+            range_len(answer, matches!(requested, Some(RequestedValues::KeysOnly)))
+        }
         CommandResponse::Put { prev } => records_len(prev.as_slice(), false),
         CommandResponse::DeleteRange { deleted, prev } => delete_range_len(*deleted, prev),
-        CommandResponse::Txn(nested) => with_nested(wish, |values| txn_len(nested, values)),
+        CommandResponse::Txn(nested) => with_nested(requested, |values| txn_len(nested, values)),
         _ => 0,
     }
 }
 
 /// Encodes the part of an operation's response that precedes its content.
-fn put_operation_head(operation: &OpResult, wish: Option<&RequestedValues>, into: &mut impl BufMut) {
+fn put_operation_head(operation: &OpResult, requested: Option<&RequestedValues>, into: &mut impl BufMut) {
     let header = operation_header(operation);
     let field = match &operation.answer {
         CommandResponse::Range(_) => 1,
@@ -357,22 +359,22 @@ fn put_operation_head(operation: &OpResult, wish: Option<&RequestedValues>, into
         other => unreachable!("no operation of a transaction answers {other:?}"),
     };
     let header_len = header.as_ref().map_or(message_len(0), header_len);
-    put_message(field, header_len + operation_body_len(operation, wish), into);
+    put_message(field, header_len + operation_body_len(operation, requested), into);
     match header {
         Some(header) => put_header(&header, into),
         None => put_message(HEADER, 0, into),
     }
 }
 
-fn put_operation(operation: &OpResult, wish: Option<&RequestedValues>, into: &mut impl BufMut) {
-    put_operation_head(operation, wish, into);
+fn put_operation(operation: &OpResult, requested: Option<&RequestedValues>, into: &mut impl BufMut) {
+    put_operation_head(operation, requested, into);
     match &operation.answer {
         CommandResponse::Range(answer) => {
-            put_range(answer, matches!(wish, Some(RequestedValues::KeysOnly)), into)
+            put_range(answer, matches!(requested, Some(RequestedValues::KeysOnly)), into)
         }
         CommandResponse::Put { prev } => put_records(2, prev.as_slice(), false, into),
         CommandResponse::DeleteRange { deleted, prev } => put_delete_range(*deleted, prev, into),
-        CommandResponse::Txn(nested) => with_nested(wish, |values| put_txn(nested, values, into)),
+        CommandResponse::Txn(nested) => with_nested(requested, |values| put_txn(nested, values, into)),
         _ => {}
     }
 }
@@ -385,8 +387,8 @@ fn operation_header(operation: &OpResult) -> Option<ResponseHeader> {
     })
 }
 
-fn with_nested<T>(wish: Option<&RequestedValues>, run: impl FnOnce(&KeysOnlyFlags) -> T) -> T {
-    match wish {
+fn with_nested<T>(requested: Option<&RequestedValues>, run: impl FnOnce(&KeysOnlyFlags) -> T) -> T {
+    match requested {
         Some(RequestedValues::Nested(values)) => run(values),
         _ => run(&KeysOnlyFlags::default()),
     }

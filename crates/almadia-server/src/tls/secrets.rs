@@ -40,10 +40,10 @@ pub async fn authority(secret: &ApiObject) -> Result<IssuedCertificate, String> 
 /// Returns a one-line error message.
 pub async fn renew(
     secret: &ApiObject,
-    wish: &CertificateParams,
+    params: &CertificateParams,
     authority: &IssuedCertificate,
 ) -> Result<bool, String> {
-    match renewal(&get(secret).await?, wish, authority, now()).map_err(|error| error.to_string())? {
+    match renewal(&get(secret).await?, params, authority, now()).map_err(|error| error.to_string())? {
         Some(content) => patch(secret, content).await.map(|()| true),
         None => Ok(false),
     }
@@ -53,18 +53,18 @@ pub async fn renew(
 /// left.
 fn renewal(
     found: &Value,
-    wish: &CertificateParams,
+    params: &CertificateParams,
     authority: &IssuedCertificate,
     now: i64,
 ) -> Result<Option<Value>, IssueError> {
-    let issued = issue::signed(wish, authority)?;
+    let issued = issue::signed(params, authority)?;
     let both = field(found, "tls.crt")
         .as_deref()
         .and_then(facts)
         .zip(facts(&issued.certificate));
     let fits = both.is_some_and(|(old, new)| {
         BTreeSet::from_iter(old.hosts()) == BTreeSet::from_iter(new.hosts())
-            && old.not_after - now > wish.validity.as_secs().cast_signed() / 3
+            && old.not_after - now > params.validity.as_secs().cast_signed() / 3
     });
     let stays = fits && field(found, "ca.crt").as_ref() == Some(&authority.certificate);
     Ok((!stays).then(|| content(found, &issued, authority)))
@@ -116,19 +116,19 @@ mod tests {
     fn certificate_is_renewed_on_age_or_name_or_ca_change() {
         const DAY: i64 = 86_400;
         let [authority, other] = ["a", "b"].map(|name| issue::authority(name, AUTHORITY_VALIDITY).unwrap());
-        let wish = |hosts: &str| CertificateParams {
+        let params = |hosts: &str| CertificateParams {
             name: "store".to_owned(),
             hosts: hosts.split(' ').map(str::to_owned).collect(),
             purpose: issue::Purpose::Server,
             validity: Duration::from_hours(90 * 24),
         };
         let empty = json!({ "metadata": { "resourceVersion": "7" } });
-        let secret = renewal(&empty, &wish("a b ::1"), &authority, now())
+        let secret = renewal(&empty, &params("a b ::1"), &authority, now())
             .unwrap()
             .unwrap();
         assert_eq!(secret["metadata"], empty["metadata"]);
         let renews = |hosts, authority, days| {
-            renewal(&secret, &wish(hosts), authority, now() + days * DAY)
+            renewal(&secret, &params(hosts), authority, now() + days * DAY)
                 .unwrap()
                 .is_some()
         };

@@ -124,7 +124,7 @@ impl EventCursor {
                 (&slice.events[..], slice.end)
             }
         };
-        let has_prev = self.selection.wishes.prev;
+        let has_prev = self.selection.filter.prev;
         let rejected = events
             .iter()
             .find(|event| event.record.mod_revision() > last || !accept(event.size(has_prev)));
@@ -223,7 +223,7 @@ impl EventCursor {
     fn view_from(&self, (revision, _): Position) -> Result<Arc<View>, Refusal> {
         let view = self.hub.view();
         let compacted = view.compacted();
-        let keeps_previous = !self.selection.wishes.prev || self.compacted == Some(compacted);
+        let keeps_previous = !self.selection.filter.prev || self.compacted == Some(compacted);
         if compacted < revision || compacted == revision && keeps_previous {
             Ok(view)
         } else {

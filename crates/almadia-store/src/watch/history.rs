@@ -58,7 +58,7 @@ impl SliceCost {
 #[derive(Clone, Debug)]
 pub(super) struct WatchSelector {
     pub(super) range: KeyRange,
-    pub(super) wishes: WatchFilter,
+    pub(super) filter: WatchFilter,
 }
 
 /// A watcher's event filter.
@@ -113,7 +113,7 @@ pub(super) fn read_part(
 
 fn scan(
     view: &View,
-    WatchSelector { range, wishes }: &WatchSelector,
+    WatchSelector { range, filter }: &WatchSelector,
     from: Position,
     last: Revision,
     effort_max: SliceCost,
@@ -142,9 +142,9 @@ fn scan(
         }
         current = revision;
         effort.records += 1;
-        if bounds.contains(record.key()) && wishes.include(&record) {
+        if bounds.contains(record.key()) && filter.include(&record) {
             let event = Event {
-                prev: wishes.prev.then(|| previous(view, &record)).flatten(),
+                prev: filter.prev.then(|| previous(view, &record)).flatten(),
                 record: record.into_owned(),
             };
             effort.loaded_bytes += event.evicted_bytes();

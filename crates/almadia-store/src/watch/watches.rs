@@ -178,7 +178,7 @@ impl Watches {
         let watcher = Watcher {
             selection: WatchSelector {
                 range: watch.range,
-                wishes: WatchFilter {
+                filter: WatchFilter {
                     puts: watch.puts,
                     deletes: watch.deletes,
                     prev: watch.prev,
@@ -368,10 +368,10 @@ impl Watches {
     fn open_batch(&mut self, number: u64, event_batch: Arc<EventBatch>) -> Option<Delivery> {
         let watcher = self.watchers.get_mut(&number);
         let watcher = watcher.filter(|watcher| watcher.state != WatcherState::Ended)?;
-        let (from, wishes) = (watcher.next, watcher.selection.wishes);
+        let (from, filter) = (watcher.next, watcher.selection.filter);
         let last = event_batch.events.last()?.record.mod_revision();
         watcher.next = from.max(Revision(last.0 + 1));
-        let is_wanted = |event: &&Event| event.record.mod_revision() >= from && wishes.include(&event.record);
+        let is_wanted = |event: &&Event| event.record.mod_revision() >= from && filter.include(&event.record);
         let has_stub = |event: &Event| event.prev.as_ref().is_some_and(Record::is_stub);
         if planted(Bug::WatchTwice) && last.0 % 16 == 0 {
             let once = event_batch
@@ -394,7 +394,7 @@ impl Watches {
             own.first()?.record.mod_revision(),
             own.last()?.record.mod_revision(),
         );
-        if !wishes.prev {
+        if !filter.prev {
             own.iter_mut().for_each(|event| event.prev = None);
         }
         let view = self.hub.view();
@@ -504,7 +504,7 @@ impl Watches {
         LiveWatcher {
             inbox: self.inbox.clone(),
             watcher: number,
-            wants_prev: watcher.is_some_and(|watcher| watcher.selection.wishes.prev),
+            wants_prev: watcher.is_some_and(|watcher| watcher.selection.filter.prev),
         }
     }
 
@@ -526,7 +526,7 @@ impl Watches {
             let follower = LiveWatcher {
                 inbox: self.inbox.clone(),
                 watcher: number,
-                wants_prev: watcher.selection.wishes.prev,
+                wants_prev: watcher.selection.filter.prev,
             };
             self.hub
                 .leave(std::iter::once((&watcher.selection.range, follower)));
@@ -550,7 +550,7 @@ impl Drop for Watches {
                 let follower = LiveWatcher {
                     inbox: self.inbox.clone(),
                     watcher: *number,
-                    wants_prev: watcher.selection.wishes.prev,
+                    wants_prev: watcher.selection.filter.prev,
                 };
                 (&watcher.selection.range, follower)
             })
