@@ -16,6 +16,7 @@ mod lease;
 pub mod membership;
 pub mod planted;
 mod proposal;
+mod released;
 mod retention;
 
 pub use auth::{

@@ -12,7 +12,7 @@ use crate::membership_journal;
 use crate::metrics::{CommandTimer, RaftMetrics};
 use crate::raft::{Payload, RaftEntry, RaftLogId, RaftMembership, RaftStoredMembership, to_position};
 use crate::state_machine::CheckpointWriter;
-use almadia_command::planted::{Bug, Mutant, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{Entry, LogIndex, MemberId, Term, Ticket};
 use almadia_store::{Outcome, Store, UnreadableValueError};
 use futures_util::future::BoxFuture;
@@ -270,7 +270,7 @@ impl Applier {
         is_awaited: bool,
         started_at: Instant,
     ) -> io::Result<Option<Outcome>> {
-        if planted(Bug::ApplySkips) && index.0.is_multiple_of(23) && self.own.0 & 1 == 1 {
+        if Mutant::ApplySkips.is_planted() && index.0.is_multiple_of(23) && self.own.0 & 1 == 1 {
             self.store.note_applied(index, term);
             return Ok(None);
         }
@@ -285,7 +285,7 @@ impl Applier {
         };
         self.timer
             .note(&content.command, outcome.result.is_ok(), started_at.elapsed());
-        if planted(Bug::ApplyTwice) && index.0.is_multiple_of(23) {
+        if Mutant::ApplyTwice.is_planted() && index.0.is_multiple_of(23) {
             self.store.apply_unheard(index, term, &content.command);
         }
         Ok(Some(outcome))

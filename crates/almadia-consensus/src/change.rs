@@ -13,7 +13,7 @@ use crate::raft::{
 use crate::raft_handle::RaftHandle;
 use crate::transfer::wait_for_successor;
 use almadia_command::membership::MemberInfo;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{ClusterVersion, ControlKind, LogIndex, MemberId, MembershipAnnouncement, Term};
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
@@ -265,7 +265,7 @@ async fn write(
             committed_leader_id: CommittedLeader::new(term.0),
         },
     ];
-    let conditions = match planted(Bug::StaleRoster) {
+    let conditions = match Mutant::StaleRoster.is_planted() {
         true => Vec::new(),
         false => conditions.to_vec(),
     };
@@ -327,7 +327,7 @@ fn next_membership(now: &RaftMembership, change: &MemberChange) -> Result<Member
         ([voters], _) => voters.clone(),
         ([before @ .., voters], MemberChange::Settle) => {
             let has_lost = |id: &u64| before.iter().any(|set| set.contains(id)) && !voters.contains(id);
-            members.retain(|id, _| !has_lost(id) || planted(Bug::DeadStays));
+            members.retain(|id, _| !has_lost(id) || Mutant::DeadStays.is_planted());
             voters.clone()
         }
         _ => {
@@ -345,7 +345,7 @@ fn next_membership(now: &RaftMembership, change: &MemberChange) -> Result<Member
             let before = voters.clone();
             voters.remove(&dead.0);
             voters.insert(new.0);
-            if planted(Bug::SwapNotJoint) {
+            if Mutant::SwapNotJoint.is_planted() {
                 return replace_membership(vec![voters], members);
             }
             return replace_membership(vec![before, voters], members);
@@ -357,7 +357,7 @@ fn next_membership(now: &RaftMembership, change: &MemberChange) -> Result<Member
         MemberChange::Remove(id) => {
             voters.remove(&id.0);
             members.remove(&id.0);
-            if planted(Bug::ShrinksAtOnce)
+            if Mutant::ShrinksAtOnce.is_planted()
                 && voters.len() > 2
                 && let Some(other) = voters.pop_last()
             {

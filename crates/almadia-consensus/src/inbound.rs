@@ -16,7 +16,7 @@ use crate::wire::append::{decode_batch, encode_response};
 use crate::wire::snapshot;
 use crate::wire::snapshot::{FrameKind, SnapshotAck, SnapshotAckKind, SnapshotFrame};
 use almadia_command::MemberId;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_store::disk::{DiskStore, MANIFEST_BYTES_MAX, SnapshotSink, SpaceShortage};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
@@ -71,7 +71,9 @@ pub async fn serve_append(
         };
         let response = match response {
             None => return,
-            Some(Ok(Err(AppendError::Conflict { log_id: at, .. }))) if planted(Bug::ConflictAsSuccess) => {
+            Some(Ok(Err(AppendError::Conflict { log_id: at, .. })))
+                if Mutant::ConflictAsSuccess.is_planted() =>
+            {
                 Ok(Ok(Some(at)))
             }
             Some(response) => response,

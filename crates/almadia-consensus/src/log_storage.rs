@@ -12,7 +12,7 @@ use crate::raft::{to_index, to_position, to_vote};
 use crate::saved_term::SavedTerm;
 use crate::state_machine::NewestCheckpoint;
 use almadia_command::LogIndex;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_wal::{Entry, LogId, Vote, Wal, WalError};
 use futures_util::{Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -137,7 +137,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
         let (vote, liveness, started_at) = (to_vote(vote), &self.liveness, Instant::now());
         self.saved_term.raise(vote.term);
-        if planted(Bug::VoteBeforeSync) {
+        if Mutant::VoteBeforeSync.is_planted() {
             self.wal.save_vote(vote, Box::new(|_| {}));
         } else if !self.has_synced(vote) {
             let saved = synced(|done| self.wal.save_vote(vote, done));
@@ -165,7 +165,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         if self.is_loading.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let committed = if planted(Bug::CommittedHintAhead) {
+        let committed = if Mutant::CommittedHintAhead.is_planted() {
             self.wal.last()
         } else {
             self.wal.committed()
@@ -184,7 +184,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
             }
         });
         let entries: Vec<_> = entries.map(|entry| to_entry(&entry)).collect();
-        if planted(Bug::AppendBeforeSync) {
+        if Mutant::AppendBeforeSync.is_planted() {
             self.wal.append(entries, Box::new(|_| {}));
             callback.io_completed(Ok(()));
             return Ok(());
@@ -276,7 +276,7 @@ impl RaftLogReader<TypeConfig> for LogStorage {
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
-        if planted(Bug::VoteForgotten) {
+        if Mutant::VoteForgotten.is_planted() {
             return Ok(None);
         }
         Ok(self.wal.vote().as_ref().map(from_vote))

@@ -18,7 +18,7 @@ use crate::read_rounds::ReadRounds;
 use crate::saved_term::SavedTerm;
 use crate::wire::WireVote;
 use crate::wire::control::{RequestKind, ResponseKind, WireHeartbeat};
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Term};
 use openraft::LinearizerOption;
 use openraft::async_runtime::WatchReceiver;
@@ -57,8 +57,8 @@ impl ReadIndexService {
         member: MemberId,
         term: Term,
     ) -> Result<LogIndex, ReadIndexError> {
-        if planted(Bug::ReadUnconfirmed)
-            || planted(Bug::OldAnswerCounted) && self.has_majority_ever_responded()
+        if Mutant::ReadUnconfirmed.is_planted()
+            || Mutant::OldAnswerCounted.is_planted() && self.has_majority_ever_responded()
         {
             return Ok(self.handle.progress().committed);
         }

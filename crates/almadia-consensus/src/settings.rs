@@ -1,6 +1,6 @@
 //! Derives the Raft timeouts from etcd's flags.
 
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use std::time::Duration;
 
 /// Timeout for a vote response. A vote waits for all queued syncs, its own sync, and three more if it starts a new WAL
@@ -61,7 +61,7 @@ impl Settings {
             enable_elect: false,
             enable_pre_vote: Some(true),
             // A leader without responses from a majority pauses its heartbeats so that others can elect (one-way partition).
-            quorum_loss_probe_interval: (!planted(Bug::LeaderNeverDoubts))
+            quorum_loss_probe_interval: (!Mutant::LeaderNeverDoubts.is_planted())
                 .then_some(self.election_max_ms * 2),
             enable_leader_restore: Some(false),
             // See `rollback.rs`.

@@ -15,7 +15,7 @@ use crate::raft::{
 };
 use crate::storage_thread::StorageHandle;
 use almadia_command::LogIndex;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_store::View;
 use almadia_store::disk::{SnapshotSink, StorageError};
 use almadia_wal::LogId;
@@ -376,7 +376,7 @@ impl CheckpointWriter {
     async fn make_one(&self) -> Result<(), String> {
         let meta = meta_of(&self.published.load()).map_err(|error| error.to_string())?;
         // The job holds no view while it waits for its turn, so the checkpoint may be newer than `meta`.
-        if planted(Bug::CheckpointNotAwaited) {
+        if Mutant::CheckpointNotAwaited.is_planted() {
             let writer = self.clone();
             tokio::spawn(async move { writer.write().await });
         } else {

@@ -5,7 +5,7 @@
 //! not decide which member bootstraps a cluster.
 
 use almadia_command::membership::MemberInfo;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{ClusterId, GroupId, MemberId};
 use almadia_disk::{Disk, DiskError};
 use bytes::{Buf, BufMut};
@@ -196,7 +196,7 @@ impl Identity {
         let identity = Self {
             group,
             cluster: ClusterId(0),
-            member: MemberId(if planted(Bug::IdReused) {
+            member: MemberId(if Mutant::IdReused.is_planted() {
                 u64::from(crc32c::crc32c(name.as_bytes())).max(1)
             } else {
                 draw_id(random)
@@ -265,7 +265,7 @@ impl Identity {
     /// # Errors
     /// Returns a disk error, after which the call can be retried.
     pub fn retire(disk: &dyn Disk) -> Result<(), IdentityError> {
-        if planted(Bug::RetiresNothing) {
+        if Mutant::RetiresNothing.is_planted() {
             return Ok(());
         }
         if !has(disk, RETIRED_FILE)? {

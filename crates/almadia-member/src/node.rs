@@ -27,7 +27,7 @@ use crate::membership::read_replica::ReadReplica;
 use crate::membership::reconcile::{EligibleMembers, ReconcileOptions};
 use crate::name_pattern::MemberNamePattern;
 use crate::start::MemberOptions;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{ClusterVersion, GroupId};
 use almadia_consensus::{
     BatchDelay, ConsensusStopped, PeerNetwork, Settings, StartOptions, WallClock, WitnessOptions,
@@ -509,7 +509,7 @@ impl Node {
                 biased;
                 ended = self.member.ended() => return Ok(StopReason::ConsensusEnded(ended)),
                 () = self.removed_for(Duration::ZERO) => return self.leave().await,
-                () = self.member.is_wanted(), if !planted(Bug::ScaleDownNeverCancelled) => {}
+                () = self.member.is_wanted(), if !Mutant::ScaleDownNeverCancelled.is_planted() => {}
                 () = late => warn!(
                     target_size = self.member.wished_size(),
                     "timed out waiting to be removed from the cluster; stopping anyway. A voter \

@@ -12,7 +12,7 @@ use crate::member::ReadError;
 use crate::overlap::BatchOverlap;
 use crate::waiters::ProposalWaiters;
 use almadia_command::LogIndex;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_consensus::{Consensus, Foreground, LeaderState, ReadIndexError};
 use almadia_wal::LogId;
 use pending::{PendingReads, Watermark};
@@ -196,7 +196,7 @@ impl ReadIndexTask {
     /// applied and served unsynced entries. Neither is the commit index of a heartbeat, which may have been sent before
     /// the restart.
     async fn recover(&self, last_log_id: Option<LogId>) -> Result<(), ReadError> {
-        if let Some(last) = last_log_id.filter(|_| planted(Bug::RecoveredByOwnLog)) {
+        if let Some(last) = last_log_id.filter(|_| Mutant::RecoveredByOwnLog.is_planted()) {
             let _ = self
                 .applied
                 .clone()
@@ -260,7 +260,7 @@ impl ReadIndexTask {
         index: LogIndex,
         standing: &mut watch::Receiver<LeaderState>,
     ) -> ApplyWaitResult {
-        if *self.applied.borrow() >= index || planted(Bug::ReadNotWaited) {
+        if *self.applied.borrow() >= index || Mutant::ReadNotWaited.is_planted() {
             return ApplyWaitResult::Applied;
         }
         let mut applied = self.applied.clone();

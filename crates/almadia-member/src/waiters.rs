@@ -7,7 +7,7 @@
 
 use crate::metrics::RequestMetrics;
 use crate::request_error::RequestError;
-use almadia_command::planted::{Bug, Mutant, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, Proposal, Term, Ticket};
 use almadia_consensus::{AppliedBatch, OwnOutcome};
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ impl ProposalWaiters {
     /// Creates an empty registry. Tickets are prefixed with 24 random bits of `incarnation`, which distinguishes them
     /// from tickets issued before a restart.
     pub fn new(incarnation: u32) -> Self {
-        let incarnation = if planted(Bug::TicketsRepeat) {
+        let incarnation = if Mutant::TicketsRepeat.is_planted() {
             1
         } else {
             incarnation

@@ -15,7 +15,7 @@ use crate::read;
 use crate::record::{Position, Record, RecordParts};
 use crate::txn::{self, TxnExecutor};
 use crate::view::View;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{
     AlarmKind, Command, DeleteRange, Kind, LeaseId, Operation, OperationKind, Put, Range, Revision, Term, Txn,
 };
@@ -370,7 +370,7 @@ fn put_over(live: Option<&Record>, put: &Put, (main, sub): Position, provenance:
         sub,
         create_revision: live.map_or(main, |live| live.create_revision),
         version: live.map_or(0, |live| live.version)
-            + i64::from(live.is_none() || !planted(Bug::VersionStays)),
+            + i64::from(live.is_none() || !Mutant::VersionStays.is_planted()),
         lease,
         tombstone: false,
         key: &put.key,

@@ -7,7 +7,7 @@ use crate::index::{SweepFlags, SweepOptions};
 use crate::record::end_of;
 use crate::view::View;
 use almadia_command::Revision;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -151,8 +151,9 @@ impl CompactionState {
 /// Asserts that the checkpoint covers every record released from the revision log, and thus every evicted record.
 pub(crate) fn assert_evicted_on_disk(state: &View, checkpointed: Revision) {
     // These bugs break the invariant on purpose, for the simulator's own checks to find.
-    let is_broken =
-        planted(Bug::CompactsUnsaved) || planted(Bug::EvictsUnsaved) || planted(Bug::AppliedApart);
+    let is_broken = Mutant::CompactsUnsaved.is_planted()
+        || Mutant::EvictsUnsaved.is_planted()
+        || Mutant::AppliedApart.is_planted();
     assert!(
         state.released <= checkpointed || is_broken,
         "revision {} has left memory, but the checkpoint ends at revision {checkpointed}",
@@ -307,9 +308,9 @@ fn can_release(state: &View) -> bool {
     };
     let watched = Revision(state.watched.load(Ordering::Relaxed));
     let unneeded = evict_to.max(Revision(
-        state.compacted.0 - i64::from(!planted(Bug::TombstoneDropped)),
+        state.compacted.0 - i64::from(!Mutant::TombstoneDropped.is_planted()),
     ));
-    let last = match planted(Bug::CompactsUnsaved) {
+    let last = match Mutant::CompactsUnsaved.is_planted() {
         true => watched.min(unneeded),
         false => watched.min(unneeded).min(checkpointed),
     };

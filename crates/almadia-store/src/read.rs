@@ -8,7 +8,7 @@ use crate::index::{EntryRef, IndexSpan, Version};
 use crate::outcome::{RangeResult, Refusal};
 use crate::record::Record;
 use crate::view::View;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{Range, Revision, SortOrder, SortTarget};
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -46,9 +46,9 @@ pub(crate) fn in_transaction(view: &View, revision: i64) -> Result<ReadRevision,
     if revision > view.revision.0 {
         return Err(Refusal::FutureRevision);
     }
-    let oldest = if planted(Bug::TxnReadsLeftovers) {
+    let oldest = if Mutant::TxnReadsLeftovers.is_planted() {
         view.released
-    } else if planted(Bug::CompactedReadable) {
+    } else if Mutant::CompactedReadable.is_planted() {
         Revision(0)
     } else {
         view.compacted

@@ -6,7 +6,7 @@ use crate::paging::{EvictedRecords, Pager};
 use crate::record::{Position, Record};
 use crate::table::{self, MetadataTable, TableError};
 use crate::view::View;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, Revision, Term};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -107,8 +107,8 @@ impl Restorer {
             compacted,
             // The changes of the compacted revision itself stay for watches that start there.
             released: Revision((compacted.0 - 1).max(0)),
-            leases: load_unless(Bug::RestoreForgetsLeases, sections)?,
-            auth: load_unless(Bug::RestoreForgetsUsers, sections)?,
+            leases: load_unless(Mutant::RestoreForgetsLeases, sections)?,
+            auth: load_unless(Mutant::RestoreForgetsUsers, sections)?,
             alarms: table::load(sections)?,
             downgrade: table::load(sections)?,
             import: table::load(sections)?,
@@ -116,7 +116,7 @@ impl Restorer {
             retention: Arc::new(table::load(sections)?),
             cluster: table::load(sections)?,
             journal: table::load(sections)?,
-            hash: load_unless(Bug::RestoreForgetsHash, sections)?,
+            hash: load_unless(Mutant::RestoreForgetsHash, sections)?,
             ..View::empty()
         };
         state.swept.compacted = compacted;
@@ -196,10 +196,10 @@ impl Restorer {
 }
 
 fn load_unless<T: MetadataTable + Default>(
-    bug: Bug,
+    bug: Mutant,
     sections: &BTreeMap<String, Bytes>,
 ) -> Result<T, TableError> {
-    if planted(bug) {
+    if bug.is_planted() {
         Ok(T::default())
     } else {
         table::load(sections)

@@ -8,7 +8,7 @@ use crate::outcome::{CommandResponse, OpResult, RangeResult, Refusal, TxnResult}
 use crate::read;
 use crate::record::{KEY_BYTES_MAX, Record};
 use crate::view::View;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{
     Compare, CompareResult, CompareTarget, DeleteRange, LeaseId, Operation, OperationKind, Put, Range,
     Revision, Txn,
@@ -156,7 +156,7 @@ pub(crate) fn check_lease(view: &View, put: &Put) -> Result<(), Refusal> {
 
 /// Validates a put in a transaction, checking the lease before the key.
 fn check_put_in_txn(view: &View, put: &Put) -> Result<(), Refusal> {
-    if !planted(Bug::TxnIgnoresLease) {
+    if !Mutant::TxnIgnoresLease.is_planted() {
         check_lease(view, put)?;
     }
     check_kept(view, put)
@@ -237,7 +237,7 @@ fn holds(view: &View, compare: &Compare) -> Result<bool, Refusal> {
     for mut record in records {
         if matches!(compare.target, Some(CompareTarget::Value(_))) {
             record = match view.load(record) {
-                Err(_) if planted(Bug::UnreadableDiffers) => return Ok(false),
+                Err(_) if Mutant::UnreadableDiffers.is_planted() => return Ok(false),
                 loaded => loaded?,
             };
         }

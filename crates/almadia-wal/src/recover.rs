@@ -3,7 +3,7 @@
 //! A torn tail was never acknowledged and is truncated, whereas corruption of acknowledged data is an error. The only
 //! corruption that is repaired is a single flipped bit in the last frame.
 
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -223,7 +223,8 @@ impl LogScan {
             self.accept_frame(&segment, &frame)?;
         }
         // At most one frame is unsynced, so a valid frame after an invalid one means that the invalid one was acknowledged.
-        if !planted(Bug::DamageIsTorn) && segment.find_frame(self.end + BLOCK_BYTES as u64)?.is_some() {
+        if !Mutant::DamageIsTorn.is_planted() && segment.find_frame(self.end + BLOCK_BYTES as u64)?.is_some()
+        {
             return Err(segment.damaged(self.end, "checksum mismatch in the middle of the log"));
         }
         Ok(())
@@ -250,7 +251,7 @@ impl LogScan {
             self.accept_frame(&segment, &frame)?;
         }
         self.torn = self.find_torn(&segment)?;
-        if planted(Bug::TornIsDamage) && self.torn.is_some() {
+        if Mutant::TornIsDamage.is_planted() && self.torn.is_some() {
             return Err(segment.damaged(self.end, "checksum mismatch"));
         }
         Ok(())

@@ -3,7 +3,7 @@
 //! There is never more than one unsynced frame (recovery relies on it), and a failed write or sync is never retried.
 //! Only creating a new file is retried after the disk was full: until then no call completes.
 
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -83,7 +83,7 @@ pub(crate) fn begin_segment(
     file.sync_all()?;
     let name = segment::segment_name(header.sequence);
     disk.rename(&spare_name, &name)?;
-    if !planted(Bug::LogNameNotSynced) {
+    if !Mutant::LogNameNotSynced.is_planted() {
         disk.sync_dir(DIRECTORY)?;
     }
     Ok(Segment {
@@ -159,12 +159,12 @@ impl Writer {
         match self.write() {
             Ok(is_written) => {
                 self.update_waits_for_space(is_written);
-                if is_written && planted(Bug::AckBeforeSync) {
+                if is_written && Mutant::AckBeforeSync.is_planted() {
                     self.group.waiting.drain(..).for_each(|done| done(Ok(())));
                 }
                 Ok(is_written)
             }
-            Err(_) if planted(Bug::WriteErrorIgnored) => Ok(true),
+            Err(_) if Mutant::WriteErrorIgnored.is_planted() => Ok(true),
             Err(error) => Err(self.fail(error)),
         }
     }
@@ -184,10 +184,10 @@ impl Writer {
     /// Syncs what [`Writer::step_write`] wrote and completes all calls that wait for it, in order.
     pub fn step_sync(&mut self) -> Result<(), WalError> {
         assert!(self.group.is_open, "there is something to sync");
-        if self.group.position.is_some() && !planted(Bug::SkipSync) {
+        if self.group.position.is_some() && !Mutant::SkipSync.is_planted() {
             self.observer.sync_begins();
             if let Err(error) = self.current.file.sync_data()
-                && !planted(Bug::SyncErrorIgnored)
+                && !Mutant::SyncErrorIgnored.is_planted()
             {
                 return Err(self.fail(error));
             }
@@ -524,7 +524,7 @@ impl WriteGroup {
                 self.metadata.truncate(*keep);
                 self.effects.push(PositionChange::Truncate(*keep));
                 self.truncations += 1;
-                if !planted(Bug::TruncationForgotten) {
+                if !Mutant::TruncationForgotten.is_planted() {
                     self.frame.truncate(*keep);
                 }
             }

@@ -4,7 +4,7 @@ use super::Consensus;
 use crate::change::{self, AppliedMembership, ChangeError, MemberChange, MembershipView};
 use crate::membership::{self, ClusterMember};
 use crate::raft::to_position;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{Author, Cause, LogIndex, MemberId};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -84,6 +84,7 @@ impl Consensus {
 
     /// Returns whether the applied entries have removed member `id`.
     pub fn is_removed(&self, id: MemberId) -> bool {
-        !planted(Bug::RemovedNotTold) && membership::lists_as_removed(self.handle.view().membership(), id)
+        !Mutant::RemovedNotTold.is_planted()
+            && membership::lists_as_removed(self.handle.view().membership(), id)
     }
 }

@@ -13,7 +13,7 @@ use crate::wire::control::{
     self, ControlRequest, ControlResponse, RequestKind, ResponseKind, WireHeartbeat, WireHeartbeatResponse,
     WireTransfer, WireVoteRequest, WireVoteResponse,
 };
-use almadia_command::planted::{Bug, Mutant, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{ClusterVersion, MemberId, Term};
 use almadia_wal::Wal;
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse};
@@ -114,7 +114,7 @@ impl ControlService {
         }
         let requested = request.vote;
         let mut response = self.raft.vote(request).await.map_err(to_text)?;
-        if planted(Bug::VoteAlwaysGranted) {
+        if Mutant::VoteAlwaysGranted.is_planted() {
             // The candidate counts only a response that repeats its vote.
             response.vote = requested;
         }
@@ -245,7 +245,7 @@ impl ControlService {
 fn vote_response(response: &VoteResponse<TypeConfig>) -> ResponseKind {
     ResponseKind::Vote(WireVoteResponse {
         vote: (&response.vote).into(),
-        granted: response.vote_granted || planted(Bug::VoteAlwaysGranted),
+        granted: response.vote_granted || Mutant::VoteAlwaysGranted.is_planted(),
         last: response.last_log_id.as_ref().into(),
     })
 }

@@ -4,7 +4,7 @@
 //! cluster and no initial member is missing. `docs/internals/bootstrap.md` proves that at most one cluster is created.
 
 use super::message::{Accepted, InitialConfig, Promise};
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{ClusterId, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -151,7 +151,7 @@ impl Proposer {
 
 /// Returns the quorum size for `count` members.
 pub fn majority(count: usize) -> usize {
-    if planted(Bug::FoundsAlone) {
+    if Mutant::FoundsAlone.is_planted() {
         1
     } else {
         count / 2 + 1

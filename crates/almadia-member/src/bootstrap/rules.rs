@@ -5,7 +5,7 @@
 use super::InitialState;
 use super::ballot::majority;
 use super::message::JoinAccepted;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{ClusterId, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -210,7 +210,7 @@ fn vouched(situation: &BootstrapInput) -> Option<JoinAccepted> {
 /// Chooses the next step when some members are unreachable or disagree. After a delay, a majority proceeds without
 /// them.
 fn without_the_silent(situation: &BootstrapInput) -> Option<Step> {
-    let turns = match planted(Bug::FoundsAlone) {
+    let turns = match Mutant::FoundsAlone.is_planted() {
         true => u32::MAX,
         false => situation.patience.filter(|_| situation.witnesses.is_empty())?,
     };

@@ -8,7 +8,7 @@ use super::message::{InitialConfig, JoinAccepted, MembershipQuery, MembershipRep
 use super::rules::{BootstrapInput, QueryResult, Step, WaitReason, decide, silent};
 use super::{InitialPeer, InitialState};
 use crate::membership::BY_HAND;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{ClusterId, MemberId};
 use almadia_identity::{Identity, InitialMember};
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,7 +96,7 @@ impl BootstrapState {
     /// Adds peers that must respond before a cluster is created. If a cluster has grown and all its initial
     /// members have lost their disks, only the members that joined later know that it exists.
     pub fn ask_also(&mut self, extra_peers: Vec<InitialPeer>) {
-        if planted(Bug::WitnessesUnasked) {
+        if Mutant::WitnessesUnasked.is_planted() {
             return;
         }
         let is_new = |peer: &InitialPeer| self.initial.iter().all(|known| known.name != peer.name);

@@ -8,7 +8,7 @@ use super::clock::{CONFIRM_INTERVAL, LeaseClock};
 use super::timers::{LeaseTimers, RenewalOutcome};
 use crate::proposer::ProposalQueue;
 use crate::request_error::RequestError;
-use almadia_command::planted::{Bug, Mutant, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{
     Actor, Command, Kind, LeaseCheckpoint, LeaseId, LeaseRemaining, LeaseRevoke, LogIndex, Term,
 };
@@ -87,7 +87,7 @@ impl Lessor {
             standing: parts.consensus.standing(),
             parts,
         };
-        if planted(Bug::FollowerExpires) {
+        if Mutant::FollowerExpires.is_planted() {
             let parts = &task.parts;
             tokio::spawn(expire_on_follower(
                 parts.consensus.clone(),
@@ -100,7 +100,7 @@ impl Lessor {
 
     /// Renews leases. Returns their TTLs in seconds (0: not found, -1: retry), or `None` if leadership is unconfirmed.
     pub(crate) async fn keep_alive(&self, leases: &[i64]) -> Option<Vec<i64>> {
-        if !self.is_confirmed() && !planted(Bug::KeepAliveUnconfirmed) {
+        if !self.is_confirmed() && !Mutant::KeepAliveUnconfirmed.is_planted() {
             // The holder has done its part, even if it gives up before the response. Extending a lease is always safe.
             if !Mutant::LeaseTimePassesInOutage.is_planted() {
                 self.renew(leases);
@@ -203,7 +203,7 @@ impl Lessor {
             tokio::time::sleep(CONFIRM_INTERVAL).await;
             let has_leases = !self.inner.consensus.view().leases().is_empty();
             let skips_confirmation =
-                planted(Bug::RevokeUnconfirmed) || Mutant::LeaseTimePassesInOutage.is_planted();
+                Mutant::RevokeUnconfirmed.is_planted() || Mutant::LeaseTimePassesInOutage.is_planted();
             if has_leases && !skips_confirmation && self.confirm().await.is_none() {
                 continue;
             }
@@ -373,7 +373,7 @@ async fn revoke(
     term: Term,
     leases: Vec<(LeaseId, LogIndex)>,
 ) -> Vec<LeaseId> {
-    let expired_in_term = if planted(Bug::RevokeUnconfirmed) {
+    let expired_in_term = if Mutant::RevokeUnconfirmed.is_planted() {
         0
     } else {
         if consensus.read_index().await.is_err() {

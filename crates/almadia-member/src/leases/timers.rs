@@ -3,7 +3,7 @@
 //! This data structure takes the time as an argument, and reads no clock and does no I/O. A renewal costs one map
 //! lookup, because timers are rescheduled only when they fire.
 
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{LeaseId, LeaseRemaining, LogIndex, Term};
 use almadia_store::{Lease, LeaseChange, LeaseTable};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -304,10 +304,10 @@ impl LeaseTimers {
 
 fn full_ttl(lease: &Lease) -> Duration {
     let ttl = Duration::from_secs(lease.ttl.max(0).unsigned_abs());
-    if planted(Bug::LeaseTooShort) {
+    if Mutant::LeaseTooShort.is_planted() {
         return ttl / 2;
     }
-    if planted(Bug::LeaseTooLong) {
+    if Mutant::LeaseTooLong.is_planted() {
         return ttl * 3;
     }
     ttl

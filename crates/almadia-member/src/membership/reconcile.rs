@@ -20,7 +20,7 @@ pub(crate) use state::ReconcilerState;
 
 use super::request::{ChangeResponse, JoinRequest, Leave};
 use super::rules::share_one;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::{ChangeError, Consensus, MemberChange, MemberInfo, MemberProgress, MembershipView};
 use plan::{
@@ -72,7 +72,7 @@ impl Reconciler {
                 self.reconciler_state.rest();
                 return;
             }
-            let membership = match planted(Bug::StaleRoster) {
+            let membership = match Mutant::StaleRoster.is_planted() {
                 true => self.reconciler_state.remembered(self.consensus.membership_view()),
                 false => self.consensus.membership_view(),
             };

@@ -7,7 +7,7 @@
 
 use super::MembershipRefusal;
 use super::request::{Add, Change, ChangeRules, IdClaim, Publish, Update};
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId};
 use almadia_consensus::{MemberChange, MemberInfo, MemberProgress};
 use std::time::Duration;
@@ -277,7 +277,7 @@ pub fn may_claim(info: &MemberInfo, claim: &IdClaim) -> bool {
     // A member that missed the bootstrap has only its name from the initial list until it starts.
     let is_awaited = info.voter_to_be && info.client_urls.is_empty();
     let is_free =
-        info.instance == 0 && (info.name.is_empty() || is_awaited) || planted(Bug::IdGivenByAddress);
+        info.instance == 0 && (info.name.is_empty() || is_awaited) || Mutant::IdGivenByAddress.is_planted();
     (is_free || info.instance == claim.instance)
         && claim.instance != 0
         && share_one(&info.peer_urls, &claim.peer_urls)

@@ -1,7 +1,7 @@
 //! Opens the log and the store, and checks that they are consistent.
 
 use super::{ForcedRecovery, NodeError, Random, draw_from};
-use almadia_command::planted::{Bug, Mutant, planted};
+use almadia_command::planted::Mutant;
 use almadia_consensus::{ApplyPace, StorageHandle};
 use almadia_disk::{Disk, DiskError};
 use almadia_store::disk::{Damage, DiskStore, StorageError};
@@ -108,7 +108,7 @@ pub(super) fn open(
     // An empty log with a vote was not lost: a new member installed a snapshot and crashed before recording the log's
     // start.
     let applied = store.views().load().applied().0.get();
-    if recovered.is_blank() && applied > 0 && !planted(Bug::LostLogIgnored) {
+    if recovered.is_blank() && applied > 0 && !Mutant::LostLogIgnored.is_planted() {
         return Err(NodeError::LogMissing {
             store: format!("entries up to {applied}"),
         });
@@ -130,7 +130,7 @@ fn refuse_without_log(disk: &dyn Disk) -> Result<(), NodeError> {
     let root = disk.list("")?;
     let manifest = root.into_iter().find(|name| name.starts_with("MANIFEST-"));
     match manifest {
-        Some(store) if !has_segment(disk)? && !planted(Bug::LostLogIgnored) => {
+        Some(store) if !has_segment(disk)? && !Mutant::LostLogIgnored.is_planted() => {
             Err(NodeError::LogMissing { store })
         }
         _ => Ok(()),

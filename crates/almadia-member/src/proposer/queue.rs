@@ -7,7 +7,7 @@ use crate::member::AppliedCommand;
 use crate::metrics::RequestMetrics;
 use crate::request_error::RequestError;
 use crate::waiters::{ProposalResult, ProposalWaiters};
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{Command, Entry};
 use almadia_consensus::OwnOutcome;
 use almadia_metrics::Gauge;
@@ -111,7 +111,7 @@ impl ProposalQueue {
             }
         };
         let outcome = tokio::time::timeout(timeout, attempts).await;
-        if planted(Bug::TimeoutAsRefusal) && outcome.is_err() {
+        if Mutant::TimeoutAsRefusal.is_planted() && outcome.is_err() {
             return Err(RequestError::Busy);
         }
         let outcome = outcome.unwrap_or(Err(RequestError::TimedOut));
@@ -176,7 +176,7 @@ impl ProposalQueue {
 /// Waits for the result of one attempt. Returns `None` if the command was dropped while queued. A command with a ticket
 /// always gets a result, even if the [`ProposalWaiters`] are dropped.
 async fn await_result(rx: oneshot::Receiver<ProposalResult>) -> Option<ProposalResult> {
-    if planted(Bug::RetryUnknown) {
+    if Mutant::RetryUnknown.is_planted() {
         let result = tokio::time::timeout(Duration::from_millis(200), rx).await;
         return result.unwrap_or(Ok(ProposalResult::Lost)).ok();
     }

@@ -3,7 +3,7 @@
 //! A block is `{stored length u32, raw length u32, CRC32C u32 of those eight bytes and the payload, payload}`. The payload is LZ4, or the
 //! raw bytes where LZ4 saves nothing (then both lengths are equal).
 
-use almadia_command::planted::{Bug, Mutant, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{LeaseId, Revision};
 use lz4_flex::block::{CompressTable, compress_into_with_table, decompress_into, get_maximum_output_size};
 
@@ -184,7 +184,7 @@ pub(super) fn read_block(block: &[u8], raw: &mut Vec<u8>) -> Result<(), &'static
     };
     let payload = fields.0;
     if crc32c::crc32c_append(crc32c::crc32c(&block[..8]), payload) != checksum
-        && !planted(Bug::ChecksumIgnored)
+        && !Mutant::ChecksumIgnored.is_planted()
     {
         return Err("block checksum mismatch");
     }

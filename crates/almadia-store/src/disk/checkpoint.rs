@@ -1,6 +1,6 @@
 //! Persists the changes made since the last checkpoint.
 
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, Revision, Term};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ impl DiskStore {
             Ok(delta) => delta,
             Err(error) => {
                 remove_all(self.disk.as_ref(), &infos(&new));
-                if planted(Bug::EvictsUnsaved) {
+                if Mutant::EvictsUnsaved.is_planted() {
                     self.publish_segments(view.revision(), &[]);
                 }
                 return Err(error);
@@ -120,7 +120,7 @@ impl DiskStore {
             return Err(error);
         }
         let manifest = Manifest {
-            applied: if planted(Bug::AppliedApart) {
+            applied: if Mutant::AppliedApart.is_planted() {
                 let (index, term) = view.applied();
                 (LogIndex(index.0.saturating_sub(2)), term)
             } else {

@@ -1,6 +1,6 @@
 //! Replaces the current manifest in one atomic step.
 
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_disk::{Disk, DiskError};
 
 use super::disk_store::DiskStore;
@@ -114,7 +114,7 @@ impl DiskStore {
 fn write_file(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
     let file = disk.create(name)?;
     let mut written = file.write_at(0, bytes);
-    if !planted(Bug::ManifestNotSynced) {
+    if !Mutant::ManifestNotSynced.is_planted() {
         written = written.and_then(|()| file.sync_all());
     }
     written.inspect_err(|_| {

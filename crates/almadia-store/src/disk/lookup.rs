@@ -10,7 +10,7 @@ use crate::outcome::Refusal;
 use crate::paging::Pager;
 use crate::record::{Position, Record};
 use almadia_command::Revision;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_disk::DiskFile;
 use std::sync::Arc;
 
@@ -128,7 +128,7 @@ impl<'a> RecordCursor<'a> {
                         from = (record.mod_revision(), record.sub().saturating_add(1));
                         return (record.mod_revision() <= last).then_some(Ok(record));
                     }
-                    Err(refusal) if !planted(Bug::DamagedBlockSkipped) => {
+                    Err(refusal) if !Mutant::DamagedBlockSkipped.is_planted() => {
                         block = None;
                         return Some(Err(refusal));
                     }

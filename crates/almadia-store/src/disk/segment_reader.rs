@@ -1,6 +1,6 @@
 //! Reads a segment, validating all lengths and checksums.
 
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_disk::{Disk, DiskFile};
 use std::sync::Arc;
 
@@ -219,7 +219,7 @@ pub(super) fn verify_file(disk: &dyn Disk, name: &str, info: &SegmentInfo) -> Re
 }
 
 pub(super) fn differs(found: u32, wanted: u32) -> bool {
-    found != wanted && !planted(Bug::ChecksumIgnored)
+    found != wanted && !Mutant::ChecksumIgnored.is_planted()
 }
 
 /// Reports a newer format version only if the whole file matches its manifest, and corruption otherwise.

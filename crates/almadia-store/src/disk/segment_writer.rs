@@ -1,6 +1,6 @@
 //! Writes a segment block by block, with only a few blocks in memory.
 
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_disk::{Disk, DiskError, DiskFile};
 use std::sync::Arc;
 
@@ -149,7 +149,7 @@ impl SegmentWriter {
         }
         self.unwritten = footer.encode(self.checksum, self.version);
         self.write_out()?;
-        if !planted(Bug::SegmentNotSynced) {
+        if !Mutant::SegmentNotSynced.is_planted() {
             self.file.sync_all()?;
         }
         Ok(SegmentInfo {

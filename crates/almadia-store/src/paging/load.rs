@@ -8,7 +8,7 @@ use crate::index::Version;
 use crate::outcome::{CommandResponse, Refusal, TxnResult};
 use crate::record::{Position, Record, end_of};
 use crate::view::View;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use almadia_command::{Range, Revision};
 use std::borrow::Cow;
 
@@ -129,7 +129,7 @@ impl View {
         &self,
         position: Position,
     ) -> impl Iterator<Item = Result<Cow<'_, Record>, Refusal>> {
-        let oldest = Revision(self.compacted.0 + i64::from(planted(Bug::TombstoneDropped)));
+        let oldest = Revision(self.compacted.0 + i64::from(Mutant::TombstoneDropped.is_planted()));
         let from = position.max((oldest, 0));
         let cursor = self.cursor().filter(|_| from.0 <= self.released);
         // The revision log may still have a part of the revision that it released last.

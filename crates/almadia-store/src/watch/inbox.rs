@@ -7,7 +7,7 @@
 
 use super::event::EventBatch;
 use almadia_command::Revision;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -93,7 +93,7 @@ impl Inbox {
         }
         let events = state.events + event_batch.events.len();
         let bytes = state.bytes + event_batch.bytes;
-        if planted(Bug::WatchDrops) && events > 8 {
+        if Mutant::WatchDrops.is_planted() && events > 8 {
             return None;
         }
         if state.events > 0 && (events > WAITING_EVENTS_MAX || bytes > WAITING_BYTES_MAX) {

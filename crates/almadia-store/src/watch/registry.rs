@@ -13,7 +13,7 @@ use crate::record::{Record, end_of};
 use crate::revision_log::LogItem;
 use crate::view::View;
 use almadia_command::Revision;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Waker;
@@ -183,7 +183,7 @@ impl WatcherRegistry {
         let from = Revision(self.dispatched.0 + 1);
         if !view.holds_from(from) {
             // A snapshot has replaced the store and is further ahead: each watcher must read for itself.
-            if !planted(Bug::WatchOverSnapshot) {
+            if !Mutant::WatchOverSnapshot.is_planted() {
                 self.all_miss(from, wake);
             }
             self.dispatched = view.revision;
@@ -265,7 +265,7 @@ impl WatcherRegistry {
                 touched.push(number);
             }
             events += 1;
-            let prev = if group.prev_wanted > 0 && !planted(Bug::PrevForgotten) {
+            let prev = if group.prev_wanted > 0 && !Mutant::PrevForgotten.is_planted() {
                 prev.get_or_insert_with(|| previous(view, record)).clone()
             } else {
                 None

@@ -9,7 +9,7 @@ use super::key_range::KeyRange;
 use super::registry::LiveWatcher;
 use crate::record::{Record, end_of};
 use almadia_command::Revision;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -187,7 +187,7 @@ impl Watches {
             start: watch.from.unwrap_or(Revision(0)),
             next: watch
                 .from
-                .filter(|from| *from <= now || !planted(Bug::WatchFuture))
+                .filter(|from| *from <= now || !Mutant::WatchFuture.is_planted())
                 .unwrap_or(Revision(now.0 + 1))
                 .max(Revision(1)),
             state: WatcherState::New,
@@ -229,7 +229,7 @@ impl Watches {
             return;
         }
         self.asked.insert(number, false);
-        let revision = if planted(Bug::ProgressAhead) {
+        let revision = if Mutant::ProgressAhead.is_planted() {
             let revision = self.hub.view().revision();
             self.queue
                 .push_front(QueuedNotification::Reached(number, revision));
@@ -373,7 +373,7 @@ impl Watches {
         watcher.next = from.max(Revision(last.0 + 1));
         let is_wanted = |event: &&Event| event.record.mod_revision() >= from && filter.include(&event.record);
         let has_stub = |event: &Event| event.prev.as_ref().is_some_and(Record::is_stub);
-        if planted(Bug::WatchTwice) && last.0 % 16 == 0 {
+        if Mutant::WatchTwice.is_planted() && last.0 % 16 == 0 {
             let once = event_batch
                 .events
                 .iter()
@@ -464,7 +464,7 @@ impl Watches {
         let last = Revision(revision.0 - i64::from(sub == 0));
         watcher.next = Revision(last.0.saturating_add(1));
         if last >= view.revision() {
-            if planted(Bug::WatchStaysBehind) && watcher.state == WatcherState::Missed {
+            if Mutant::WatchStaysBehind.is_planted() && watcher.state == WatcherState::Missed {
                 self.behind.remove(&number);
             } else {
                 self.try_to_join(number);

@@ -5,7 +5,7 @@
 //! identified by the names and instance IDs in the input.
 
 use almadia_command::MemberId;
-use almadia_command::planted::{Bug, planted};
+use almadia_command::planted::Mutant;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -186,7 +186,7 @@ impl ObservedCluster {
                 ReconcileStep::Wait(ReconcileWaitReason::Unhealthy(new.name.clone()))
             });
         };
-        if predecessor.is_heard && !planted(Bug::NamesakeNotAwaited) {
+        if predecessor.is_heard && !Mutant::NamesakeNotAwaited.is_planted() {
             return Some(ReconcileStep::Wait(ReconcileWaitReason::PredecessorReachable(
                 new.name.clone(),
             )));
@@ -249,7 +249,7 @@ impl ObservedCluster {
         let agrees = |one: &ObservedMember| !one.is_heard || one.is_leaving;
         let mut others = surplus.iter().filter(|one| one.id != self.own);
         let serves =
-            |one: &ObservedMember| one.is_heard && one.serves_clients && !planted(Bug::ClientsCutOff);
+            |one: &ObservedMember| one.is_heard && one.serves_clients && !Mutant::ClientsCutOff.is_planted();
         let mut safe = others.clone().filter(|one| agrees(one) && self.may_go(one));
         let next = safe.clone().find(|one| !serves(one)).or_else(|| safe.next());
         Some(match (next, others.find(|one| !agrees(one))) {
@@ -305,7 +305,7 @@ impl ObservedCluster {
             _ => {}
         }
         let mut predecessors = self.members.iter().filter(|one| one.rank == Some(rank));
-        if predecessors.any(|one| one.is_heard) && !planted(Bug::NamesakeNotAwaited) {
+        if predecessors.any(|one| one.is_heard) && !Mutant::NamesakeNotAwaited.is_planted() {
             return Some(ReconcileWaitReason::PredecessorReachable(name()));
         }
         if self.learners().any(|one| one.rank == Some(rank)) {
