@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds a guest image from Debian's packages, unless it is cached, and prints its directory. guest.py boots it.
+# Builds a guest image from Debian's packages, unless it is cached, and prints its directory. tests/vm boots it.
 #
 #   scripts/vm/image.sh minimal               vmlinuz, all its modules, and an initramfs tree with BusyBox
 #   scripts/vm/image.sh debian [PACKAGE...]   a root file system with systemd and these packages; needs root

@@ -9,11 +9,10 @@ here=$(dirname "$0")
 # shellcheck source=../../lib/tools.sh
 source "$here/../../lib/tools.sh"
 
-PATH=$PATH:/usr/sbin:/sbin
-need_packages qemu-system-x86_64=qemu-system-x86 cc=gcc /usr/include/stdio.h=libc6-dev dmsetup=dmsetup \
-    mkfs.ext4=e2fsprogs mkfs.xfs=xfsprogs mkfs.btrfs=btrfs-progs >&2
+ALMADIA=$("$here/../../lib/binary.py" --release)
+export ALMADIA
 if [ -z "${ALMADIA_ETCD_BIN:-}" ]; then
     "$here/../../build-etcd.sh" "$tools_cache/etcd-3.7" >&2
     export ALMADIA_ETCD_BIN=$tools_cache/etcd-3.7/bin/etcd
 fi
-exec python3 -B "$here/main.py" "$@"
+exec "$here/../../test.sh" --suite tests/vm/power -s --exitfirst "$@"

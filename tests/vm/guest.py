@@ -1,4 +1,4 @@
-"""Boots an image of image.sh in QEMU, without KVM or a network device, and runs commands in it."""
+"""Boots an image of scripts/vm/image.sh in QEMU, without KVM or a network device, and runs commands in it."""
 
 import re
 import shlex
@@ -11,21 +11,27 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Self
 
-from lib.outcome import fail, retryable
+from lib.outcome import RETRYABLE, SKIPPED, fail, retryable, skip
+from lib.tools import SCRIPTS
 
-HERE = Path(__file__).parent
+VM_SCRIPTS = SCRIPTS / "vm"
 TIMEOUT_SECONDS = 900
 
 # Maps a path in the guest to a file or a directory of the host.
 Files = Mapping[str, Path]
 
 
+def build(script: str, *arguments: str | Path) -> str:
+    """Returns the output of a script in scripts/vm, or ends the test as its exit code says."""
+    done = subprocess.run([VM_SCRIPTS / script, *arguments], capture_output=True, text=True)
+    if done.returncode:
+        {SKIPPED: skip, RETRYABLE: retryable}.get(done.returncode, fail)(f"{script}: {done.stderr[-4000:]}")
+    return done.stdout.strip()
+
+
 def image(profile: str, *packages: str) -> Path:
-    """Returns the cached directory of an image, which callers must not change. Skips the script without QEMU."""
-    built = subprocess.run([HERE / "image.sh", profile, *packages], stdout=subprocess.PIPE, text=True)
-    if built.returncode:
-        raise SystemExit(built.returncode)
-    return Path(built.stdout.strip())
+    """Returns the cached directory of an image, which callers must not change. Skips the test without QEMU."""
+    return Path(build("image.sh", profile, *packages))
 
 
 def program(name: str, binary: str | Path) -> dict[str, Path]:
@@ -131,7 +137,7 @@ class Guest:
 
     def write_initramfs(self) -> Path:
         tree, archive = Path(self.scratch.name, "tree"), Path(self.scratch.name, "initramfs")
-        copy_files({"/": self.image / "initramfs", "/init": HERE / "init.sh", **self.files}, tree)
+        copy_files({"/": self.image / "initramfs", "/init": VM_SCRIPTS / "init.sh", **self.files}, tree)
         names = "".join(f"{path.relative_to(tree)}\n" for path in sorted(tree.rglob("*")))
         cpio = [f"{self.image}/bin/busybox", "cpio", "-o", "-H", "newc", "-R", "0:0", "-F", str(archive)]
         subprocess.run(cpio, cwd=tree, input=names, text=True, check=True)

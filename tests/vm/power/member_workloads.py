@@ -1,13 +1,14 @@
 """Defines the workloads in which a running member loses power."""
 
-from disk import DISK_BYTES, read_blocks
-from history import encode
-from machine import LOGGED_DEVICE
-from workload import ALL_KEYS, TIMEOUT_SECONDS, Workload, post
-
+from lib.client import encode, prefix_range
 from lib.member import Member, initial_cluster
 from lib.outcome import fail, retryable, wait_for
 
+from .disk import DISK_BYTES, read_blocks
+from .machine import LOGGED_DEVICE
+from .workload import TIMEOUT_SECONDS, Workload, post
+
+LOCAL_READ = {**prefix_range(), "serializable": True}
 LARGE_VALUE_BYTES = 1_000_000
 # Several times what the largest volume needs. At this limit the workload fails.
 LARGE_PUTS_MAX = 150
@@ -57,8 +58,7 @@ class GarbageCollection(Workload):
         self.wait("a rewritten segment", lambda: any(name[:19] <= max(old)[20:39] for name in self.segments() - old))
         self.put(self.member, "collected", 100)
         self.call(self.member, "maintenance/defragment")
-        if old <= self.segments():
-            fail("the member removed no segment")
+        assert not old <= self.segments(), "the member removed no segment"
 
     def segments(self) -> set[str]:
         return set(self.guest.check("cd /mnt/data/seg; echo *.seg").split())
@@ -91,7 +91,7 @@ class SnapshotInstallation(Workload):
         self.member.cluster = initial_cluster([self.source, self.member])
         self.member.command.append("--initial-cluster-state=existing")
         self.start(self.member)
-        self.wait("the learner", lambda: self.call(self.member, "kv/range", serializable=True, **ALL_KEYS).get("kvs"))
+        self.wait("the learner", lambda: self.call(self.member, "kv/range", **LOCAL_READ).get("kvs"))
         self.stop(self.member.name)
         for _ in range(LARGE_PUTS_MAX):
             put_large(self, self.source)
@@ -118,7 +118,7 @@ class SnapshotInstallation(Workload):
         revision = wait_for("the learner to start", applied, TIMEOUT_SECONDS)
         self.source.start()
         wait_for("the learner to catch up", lambda: applied() == self.history.revision, TIMEOUT_SECONDS)
-        self.history.compare(self.member.call("kv/range", serializable=True, **ALL_KEYS))
+        self.history.compare(self.member.call("kv/range", **LOCAL_READ))
         return revision
 
 
@@ -142,8 +142,7 @@ class FailedSync(Workload):
         self.write(self.member)
         self.begin()
         command, value = self.put_command(self.member, self.key, 20_000)
-        if self.run_on_failing_disk(command):
-            fail("a put succeeded although the disk rejected all writes")
+        assert not self.run_on_failing_disk(command), "a put succeeded although the disk rejected all writes"
         self.inspect_cache()
         self.start(self.member)
         # The put may take effect. Once a client has read it, it must be durable.

@@ -9,11 +9,11 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from disk import BLOCK_BYTES, DISK_BYTES, Blocks, LoggedDisk, create_sparse, read_blocks
-from history import NOISE
-from vm.guest import Guest, program
-
 from lib.member import ALMADIA
+
+from ..guest import Guest, program
+from .disk import BLOCK_BYTES, DISK_BYTES, Blocks, LoggedDisk, create_sparse, read_blocks
+from .history import NOISE
 
 HERE = Path(__file__).parent
 LOGGED_DEVICE, EXPORT_DEVICE = "/dev/vda", "/dev/vdb"

@@ -1,13 +1,13 @@
 """Defines the workloads in which a restore, an import or the archive job loses power."""
 
 import shutil
-import subprocess
 from pathlib import Path
 
-from workload import TIMEOUT_SECONDS, Workload, guest_identity
-
+from lib.client import Client
 from lib.member import ALMADIA, free_url
-from lib.outcome import fail, wait_for
+from lib.process import Process, run
+
+from .workload import TIMEOUT_SECONDS, Workload, guest_identity
 
 ARCHIVED_REVISION = "almadia_backup_follow_revision"
 
@@ -28,9 +28,10 @@ class SnapshotRestore(Workload):
         if not is_acknowledged:
             # A restore that was complete except for its report refuses to run again.
             backup = self.source.data_dir.with_name("backup.db")
-            almadia(self.command, "restore", backup, *self.member.identity(), accepted_error="is not empty")
-        if (revision := super().recover(is_acknowledged)) != self.history.revision:
-            fail(f"the restored member is at revision {revision} instead of {self.history.revision}")
+            done = run(ALMADIA, self.command, "restore", backup, *self.member.identity(), code=None)
+            assert done.returncode == 0 or "is not empty" in done.stderr
+        revision = super().recover(is_acknowledged)
+        assert revision == self.history.revision
         return revision
 
 
@@ -68,34 +69,19 @@ class Archive(Workload):
         location = self.volume / "backups/cluster"
         revision = self.restore(location) if is_acknowledged else 0
         self.resume(location)
-        if self.restore(location) != self.history.revision:
-            fail("the resumed archive lacks the last revision")
+        assert self.restore(location) == self.history.revision, "the resumed archive lacks the last revision"
         return revision
 
     def restore(self, location: Path) -> int:
         self.member.kill()
         shutil.rmtree(self.member.data_dir, ignore_errors=True)
-        almadia("backup", "verify", location)
-        almadia("backup", "restore", location, *self.member.identity())
+        run(ALMADIA, "backup", "verify", location)
+        run(ALMADIA, "backup", "restore", location, *self.member.identity())
         return super().recover(True)
 
     def resume(self, location: Path) -> None:
-        def has_caught_up() -> bool:
-            if job.poll() is not None:
-                fail(f"the job exited with code {job.returncode}:\n{self.member.log_tail()}")
-            with self.source.http.open(f"{self.metrics}/metrics", timeout=TIMEOUT_SECONDS) as response:
-                return f"{ARCHIVED_REVISION} {self.history.revision}" in response.read().decode().splitlines()
-
         self.source.start()
-        command = [ALMADIA, "backup", "follow", str(location), *self.flags]
-        with self.member.log.open("a") as log, subprocess.Popen(command, stdout=log, stderr=log) as job:
-            try:
-                wait_for("the job to resume", has_caught_up, TIMEOUT_SECONDS)
-            finally:
-                job.kill()
-
-
-def almadia(*arguments: str | Path, accepted_error: str | None = None) -> None:
-    done = subprocess.run([ALMADIA, *arguments], capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
-    if done.returncode and not (accepted_error and accepted_error in done.stderr):
-        fail(f"`almadia {arguments[0]} {arguments[1]}` failed: {done.stdout}{done.stderr}")
+        metrics, revision = Client(self.metrics), self.history.revision
+        with Process([ALMADIA, "backup", "follow", location, *self.flags], self.source.root) as job:
+            job.wait_for("the job to resume", lambda: metrics.metric(ARCHIVED_REVISION) == revision, TIMEOUT_SECONDS)
+        assert "ERROR" not in job.output()

@@ -1,17 +1,12 @@
 """Models the keys that a workload wrote, and when each revision was acknowledged."""
 
-import base64
 import random
 from typing import Any
 
-from lib.outcome import fail
+from lib.client import decode, encode
 
 # Values are slices of this incompressible text. Keys and values stay in Base64, as the JSON gateway has them.
-NOISE = base64.b64encode(random.Random(0).randbytes(3 << 20)).decode()
-
-
-def encode(key: str) -> str:
-    return base64.b64encode(key.encode()).decode()
+NOISE = encode(random.Random(0).randbytes(3 << 20))
 
 
 class History:
@@ -31,11 +26,10 @@ class History:
     def compare(self, response: Any) -> int:
         """Fails unless a range of all keys is the exact state at its revision, and returns that revision."""
         revision = int(response["header"]["revision"])
-        if revision > self.revision:
-            fail(f"revision {revision} was never written")
+        assert revision <= self.revision, f"revision {revision} was never written"
         latest = {key: (at, value) for at, (key, value) in sorted(self.changes.items()) if at <= revision}
         expected = {(key, at, value) for key, (at, value) in latest.items() if value is not None}
         found = {(kv["key"], int(kv["mod_revision"]), kv.get("value")) for kv in response.get("kvs", [])}
-        if wrong := sorted({base64.b64decode(key) for key, _, _ in expected ^ found}):
-            fail(f"at revision {revision}, these keys are missing or wrong: {wrong}")
+        wrong = sorted({decode(key) for key, _, _ in expected ^ found})
+        assert not wrong, f"at revision {revision}, these keys are missing or wrong: {wrong}"
         return revision

@@ -11,14 +11,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from history import NOISE, History, encode
-from machine import LOGGED_DEVICE, Machine, Tree, write_tree
-
+from lib.client import encode, prefix_range
 from lib.member import ALMADIA, Member, server_command
 from lib.outcome import fail, retryable, wait_for
 
+from .history import NOISE, History
+from .machine import LOGGED_DEVICE, Machine, Tree, write_tree
+
 TIMEOUT_SECONDS = 600
-ALL_KEYS: dict[str, Any] = {"key": "AA==", "range_end": "AA=="}
 # A request may take 5 s plus two election timeouts, which must outlast the stalls of a loaded host.
 GUEST_FLAGS = ["--heartbeat-interval=500", "--election-timeout=5000"]
 
@@ -51,9 +51,8 @@ class Workload(abc.ABC):
     def recover(self, is_acknowledged: bool) -> int:
         """Uses the files in `volume` as an operator would after a power loss. Returns the revision that survived."""
         self.member.start()
-        revision = self.history.compare(self.member.call("kv/range", **ALL_KEYS))
-        if int(self.member.call("kv/put", key=encode("after"))["header"]["revision"]) != revision + 1:
-            fail(f"the first put did not follow revision {revision}")
+        revision = self.history.compare(self.member.call("kv/range", **prefix_range()))
+        assert self.member.put("after") == revision + 1, f"the first put did not follow revision {revision}"
         return revision
 
     def record(self) -> None:
