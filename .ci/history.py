@@ -53,7 +53,8 @@ def load(local: Path, kinds: tuple[str, ...] = RESULTS) -> dict[str, Record]:
     for file in filter(Path.exists, (COMMITTED, local)):
         for line in file.read_text().splitlines():
             with contextlib.suppress(ValueError):
-                stage, time, commit, result, *conditions = shlex.split(line)
+                # shlex is slow, and this file grows with each run.
+                stage, time, commit, result, *conditions = shlex.split(line) if "'" in line else line.split()
                 record = Record(datetime.fromisoformat(time), commit, result, conditions)
                 if result in kinds:
                     records[stage] = max(records.get(stage, record), record)

@@ -33,7 +33,8 @@ LIMIT_FACTOR = 4
 # Between SIGTERM and SIGKILL, for a script to remove its containers and processes.
 CLEAN_UP_SECONDS = 45
 # A crash or a wrong result often causes a timeout later. With these in its output, a stage is not retried.
-NEVER_RETRIED = re.compile(r"panicked at|\bBROKEN\b")
+# The last is a line of pytest, which continues after a failure and may be stopped before it can exit.
+NEVER_RETRIED = re.compile(r"panicked at|\bBROKEN\b|\.py::.* FAILED +\[")
 # The stages that build the two binaries. A later stage without a prerequisite is assumed to test the debug build.
 DEBUG_BUILD, RELEASE_BUILD = "demo", "release"
 

@@ -91,6 +91,11 @@ def test_a_stopped_stage_keeps_its_result_and_does_not_block_the_rotation(ci):
     assert ci.run() == (0, "b a dependent")
 
 
+def test_a_stop_does_not_hide_a_test_that_has_failed(ci):
+    ci.stage("a", "echo 'test_a.py::test_a FAILED   [ 50%]'; sleep 1000", tier="rotating")
+    assert ci.run("--budget=3") == (1, "a")
+
+
 def test_a_full_run_has_every_stage_and_no_long_form_twice(ci):
     ci.stage("a", "[ $FULL = 0 ]")
     ci.stage("b", tier="rotating")
