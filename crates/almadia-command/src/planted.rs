@@ -3,7 +3,9 @@
 //! They are compiled only with the `planted` feature, which production builds never enable. Without it,
 //! [`Mutant::is_planted`] is constant and the bugs are compiled out. With it, each bug is inactive until it is planted.
 
-pub use crate::released::*;
+#[cfg(feature = "planted")]
+pub use crate::released::plant;
+pub use crate::released::{Bug, planted};
 
 macro_rules! mutants {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
@@ -237,6 +239,34 @@ mutants! {
     MissingRecordIsBlank = "missing-record-is-blank",
     /// A disk of a pair is compared with the slower of the two, so a leader with a hung disk stays.
     PairJudgedBySlower = "pair-judged-by-slower",
+    /// A follower occasionally stores a command as a blank entry.
+    CommandReceivedBlank = "command-received-blank",
+    /// A vote is saved as if its candidate had already won.
+    VoteSavedAsWon = "vote-saved-as-won",
+    /// The journal describes a membership change differently on the member that it concerns.
+    JournalNamesSelf = "journal-names-self",
+    /// A member publishes an empty store while it installs a snapshot.
+    InstallShowsEmpty = "install-shows-empty",
+    /// Every chunk of a backup is read from its beginning.
+    BackupRepeatsChunk = "backup-repeats-chunk",
+    /// A write is acknowledged with the index of the preceding entry.
+    AckNamesEarlierEntry = "ack-names-earlier-entry",
+    /// A write is acknowledged with the preceding revision.
+    AckNamesEarlierRevision = "ack-names-earlier-revision",
+    /// The follower of a pair never takes over from a silent leader.
+    SilentLeaderAwaited = "silent-leader-awaited",
+    /// A watch begins after its start revision instead of at it.
+    WatchSkipsStart = "watch-skips-start",
+    /// The events of a response are ordered by key instead of by revision.
+    WatchSortsByKey = "watch-sorts-by-key",
+    /// The events of one revision are sent in separate responses.
+    WatchSplitsRevision = "watch-splits-revision",
+    /// A watcher receives only the first event of each revision.
+    WatchOmitsKeys = "watch-omits-keys",
+    /// Every put event claims to have created its key.
+    WatchUpdateAsCreate = "watch-update-as-create",
+    /// A compacted watch is cancelled with the current revision instead of the compacted one.
+    WatchCompactedAtHead = "watch-compacted-at-head",
 }
 
 #[cfg(feature = "planted")]

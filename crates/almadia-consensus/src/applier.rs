@@ -213,7 +213,7 @@ impl Applier {
                         batch.result.outcomes.push(OwnOutcome {
                             ticket: proposal.ticket(),
                             checksum: proposal.checksum(),
-                            index,
+                            index: LogIndex(index.0 - u64::from(Mutant::AckNamesEarlierEntry.is_planted())),
                             term,
                             outcome,
                         });
@@ -257,7 +257,12 @@ impl Applier {
         let stored = RaftStoredMembership::new(Some(log_id), membership.clone());
         let bytes = encode_stored(&stored, self.store.membership());
         let before = decode_stored(self.store.membership()).map_err(io::Error::other)?;
-        let changes = membership_journal::changes(&list(before.membership()), &list(membership));
+        let mut changes = membership_journal::changes(&list(before.membership()), &list(membership));
+        if Mutant::JournalNamesSelf.is_planted()
+            && let Some((_, text)) = changes.iter_mut().find(|(id, _)| *id == self.own)
+        {
+            text.push_str(" (this member)");
+        }
         self.store.change_membership(index, term, bytes, &changes);
         Ok(())
     }
@@ -274,7 +279,7 @@ impl Applier {
             self.store.note_applied(index, term);
             return Ok(None);
         }
-        let outcome = loop {
+        let mut outcome = loop {
             match self.store.try_apply_entry(index, term, content, is_awaited) {
                 Ok(outcome) => break outcome,
                 Err(UnreadableValueError) if started_at.elapsed() < UNREADABLE_MAX => {
@@ -288,6 +293,7 @@ impl Applier {
         if Mutant::ApplyTwice.is_planted() && index.0.is_multiple_of(23) {
             self.store.apply_unheard(index, term, &content.command);
         }
+        outcome.revision.0 -= i64::from(Mutant::AckNamesEarlierRevision.is_planted());
         Ok(Some(outcome))
     }
 }

@@ -135,7 +135,8 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
-        let (vote, liveness, started_at) = (to_vote(vote), &self.liveness, Instant::now());
+        let (mut vote, liveness, started_at) = (to_vote(vote), &self.liveness, Instant::now());
+        vote.committed |= Mutant::VoteSavedAsWon.is_planted();
         self.saved_term.raise(vote.term);
         if Mutant::VoteBeforeSync.is_planted() {
             self.wal.save_vote(vote, Box::new(|_| {}));

@@ -249,6 +249,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while applier.store.vacate_slice() {
             tokio::task::yield_now().await;
         }
+        if Mutant::InstallShowsEmpty.is_planted() {
+            self.published.store(almadia_store::Store::empty().publish());
+        }
         let installed = self.keeper.run(move |keeper| received.finish(keeper)).await;
         self.metrics.installing.dec();
         let store = installed.map_err(io::Error::other)?.map_err(io::Error::other)?;

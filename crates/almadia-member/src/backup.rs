@@ -101,6 +101,7 @@ impl Backup {
     /// Returns an error message if the data is unreadable or corrupt.
     pub async fn read(&self, offset: u64, bytes_max: usize) -> Result<Bytes, String> {
         let archive = Arc::clone(&self.archive);
+        let offset = offset * u64::from(!Mutant::BackupRepeatsChunk.is_planted());
         let read = move || archive.read(offset, bytes_max);
         let mut resume_at = self.resume_at.lock().await;
         if Instant::now() < *resume_at {

@@ -13,10 +13,13 @@ pub mod clients;
 pub mod faults;
 mod features;
 pub mod history;
+#[doc(hidden)]
+pub mod internal;
 pub mod jobs;
 pub mod mutants;
 mod pair;
 pub mod panics;
+mod released;
 pub mod report;
 pub mod rng;
 pub mod run;
@@ -30,4 +33,4 @@ pub mod watchdog;
 pub mod world;
 
 #[doc(hidden)]
-pub use self::{rng as chance, speed as pace};
+pub use released::{chance, pace};

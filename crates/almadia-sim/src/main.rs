@@ -32,6 +32,7 @@ const USAGE: &str = "usage: cargo sim [options]
   --jobs N          use N processes (also with mutants and regressions)
   --bug NAME        with a planted bug (also with --script)
   mutants [--all]   catch every planted bug with its recorded seed, or search for one (--from N --tries N --bug NAME);
+                    only the recorded check counts, and every check must be recorded for some bug;
                     --recorded fails on a bug without a recorded seed instead of searching for one
   scenarios         run the scenarios and compare their timelines; UPDATE=1 rewrites the expected timelines
   --story NAME      run one scenario and print its timeline
@@ -151,13 +152,13 @@ fn seeds(arguments: &Arguments) -> Result<bool, String> {
         every_fault: arguments.has("--every-fault"),
     };
     let demanded_min = arguments.number("--at-least-demanded")?.unwrap_or(0);
-    let missing = floors
-        .missing(&sum)
-        .or_else(|| sum.waivers.shortfall(demanded_min));
-    if let Some(missing) = &missing {
+    let mut missing = almadia_sim::internal::violated_limits(&sum.waivers);
+    missing.extend(floors.missing(&sum));
+    missing.extend(sum.waivers.shortfall(demanded_min));
+    for missing in &missing {
         println!("INSUFFICIENT COVERAGE: {missing}");
     }
-    Ok(is_good && missing.is_none())
+    Ok(is_good && missing.is_empty())
 }
 
 fn run_seeds(arguments: &Arguments, share: WorkShare) -> Result<(RunTotals, bool), String> {
@@ -349,10 +350,14 @@ fn mutants(arguments: &Arguments) -> Result<bool, String> {
     };
     if share.is_some() {
         almadia_sim::jobs::tell(&sum);
-    } else {
-        println!("{} of {} planted bugs caught", sum.caught, sum.planted);
+        return Ok(is_good);
     }
-    Ok(is_good && sum.caught == sum.planted)
+    println!("{} of {} planted bugs caught", sum.caught, sum.planted);
+    let unproven = almadia_sim::internal::checks_without_bug();
+    for check in &unproven {
+        println!("NO PLANTED BUG is recorded for the check {check:?}");
+    }
+    Ok(is_good && sum.caught == sum.planted && unproven.is_empty())
 }
 
 #[cfg(feature = "planted")]
@@ -396,11 +401,25 @@ fn catch_bugs(arguments: &Arguments, share: WorkShare) -> Result<(RunTotals, boo
                 bug.name(),
                 caught.by.to_string()
             ),
-            None => println!("{:<24}    -  NOT CAUGHT by {tries} seeds", bug.name()),
+            None => print_miss(*bug, tries),
         }
     }
     let is_good = sum.caught == sum.planted;
     Ok((sum, is_good))
+}
+
+#[cfg(feature = "planted")]
+fn print_miss(bug: almadia_command::planted::Mutant, tries: u64) {
+    use almadia_sim::mutants::{attempt, recorded};
+    println!("{:<24}    -  NOT CAUGHT by {tries} seeds", bug.name());
+    if let Some(check) = almadia_sim::internal::recorded_check(bug.name())
+        && let Some(other) = recorded(bug.name()).and_then(|by| attempt(bug, by))
+    {
+        println!(
+            "    {check:?} must catch it; run {} fails {:?}",
+            other.by, other.check
+        );
+    }
 }
 
 #[cfg(feature = "planted")]

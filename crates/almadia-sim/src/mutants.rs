@@ -1,22 +1,20 @@
 //! Validates the checks by mutation testing: a recorded run must detect each injected bug.
 //!
-//! `mutants.txt` maps each bug to the seed or scenario that detects it, and a replay runs only those. If a recorded run
-//! no longer detects its bug, all scenarios are tried, then seeds. An undetected bug indicates a missing fault or
-//! check.
+//! `mutants.txt` maps each bug to the run and the check that detect it, and a replay executes only those runs. If a
+//! recorded run no longer fails that check, other runs are tried. An undetected bug indicates a missing fault or check.
+
+pub(crate) mod record;
 
 use crate::run::Plan;
 #[cfg(feature = "planted")]
 use crate::run::run;
 use crate::scenario::{ALL, Scenario};
 #[cfg(feature = "planted")]
-use almadia_command::planted::{Mutant, plant};
+use almadia_command::planted::{Mutant, without_bugs};
 use std::fmt;
 
 #[doc(hidden)]
 pub use self::{CaughtBug as Caught, MutantRun as Course};
-
-/// The table of bugs and the runs that detect them.
-const RECORD: &str = include_str!("../mutants.txt");
 
 /// Maximum number of seeds to try per bug.
 pub const SEEDS_MAX: u64 = 500;
@@ -68,24 +66,24 @@ pub struct CaughtBug {
 
 /// Returns the recorded run for the named bug.
 pub fn recorded(bug: &str) -> Option<MutantRun> {
-    RECORD.lines().find_map(|line| {
-        let (name, by) = line.split_once(' ')?;
-        let course = match by.parse() {
-            Ok(seed) => MutantRun::Seed(seed),
-            Err(_) => MutantRun::Scenario(by),
-        };
-        (name == bug).then_some(course)
-    })
+    record::find(bug).map(|line| line.run)
 }
 
 /// Executes a run with the bug injected and returns the first failure, if any.
 #[cfg(feature = "planted")]
 pub fn attempt(bug: impl Into<Mutant>, by: MutantRun) -> Option<CaughtBug> {
+    first_failure(bug.into(), by, None)
+}
+
+#[cfg(feature = "planted")]
+fn first_failure(bug: Mutant, by: MutantRun, check: Option<&str>) -> Option<CaughtBug> {
     let plan = by.plan()?;
-    bug.into().plant();
-    let report = run(&plan);
-    plant(None);
-    let failure = report.failures.into_iter().next()?;
+    let report = without_bugs(|| {
+        bug.plant();
+        run(&plan)
+    });
+    let mut failures = report.failures.into_iter();
+    let failure = failures.find(|failure| check.is_none_or(|check| failure.check == check))?;
     Some(CaughtBug {
         by,
         check: failure.check.to_owned(),
@@ -93,47 +91,41 @@ pub fn attempt(bug: impl Into<Mutant>, by: MutantRun) -> Option<CaughtBug> {
     })
 }
 
-/// Searches for a run that detects the bug: the recorded run, then the scenarios, then seeds starting at `from`.
+/// Searches for a run in which the recorded check, or any check if none is recorded, detects the bug.
+///
+/// A replay begins with the recorded run, and `tries` seeds of the same kind. The scenarios follow, and then `tries`
+/// seeds starting at `from`.
 #[cfg(feature = "planted")]
 pub fn catch(bug: impl Into<Mutant>, replay: bool, from: u64, tries: u64) -> Option<CaughtBug> {
+    /// Seeds at this distance have the same kind of faults and the same theme.
+    const KIND_PERIOD: u64 = 40;
     let bug = bug.into();
     // No other kind of run has the small budgets, or the witness, that such a bug needs.
     let special = [crate::amplification::SEEDS, crate::pair::SEEDS];
-    let from = match recorded(bug.name()) {
-        Some(MutantRun::Seed(seed))
-            if let Some(seeds) = special.iter().find(|seeds| seeds.contains(&seed)) =>
-        {
-            from.max(seeds.start)
+    let (replayed, from) = match recorded(bug.name()) {
+        Some(MutantRun::Seed(seed)) => {
+            let similar = (0..=tries).map(|step| MutantRun::Seed(seed + step * KIND_PERIOD));
+            let range = special.iter().find(|seeds| seeds.contains(&seed));
+            (
+                similar.collect(),
+                range.map_or(from, |seeds| from.max(seeds.start)),
+            )
         }
-        _ => from,
+        other => (Vec::from_iter(other), from),
     };
-    let recorded = recorded(bug.name()).filter(|_| replay);
     let scenarios = ALL.iter().map(|(name, _)| MutantRun::Scenario(name));
     let seeds = (from..from + tries).map(MutantRun::Seed);
-    let mut courses = recorded.into_iter().chain(scenarios).chain(seeds);
-    courses.find_map(|course| attempt(bug, course))
+    let mut runs = replayed
+        .into_iter()
+        .filter(|_| replay)
+        .chain(scenarios)
+        .chain(seeds);
+    runs.find_map(|by| first_failure(bug, by, record::recorded_check(bug.name())))
 }
 
 /// Returns whether the run passes without an injected bug. Otherwise, a failure cannot be attributed to the bug.
 #[cfg(feature = "planted")]
 pub fn is_clean(by: MutantRun) -> bool {
-    plant(None);
-    by.plan().is_some_and(|plan| run(&plan).failures.is_empty())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use almadia_command::planted::Mutant;
-
-    #[test]
-    fn recorded_runs_match_known_bugs() {
-        for line in RECORD.lines() {
-            let name = line.split_whitespace().next().unwrap_or_default();
-            assert!(Mutant::ALL.iter().any(|bug| bug.name() == name), "{name}");
-            let course = recorded(name).unwrap_or_else(|| panic!("{line}"));
-            assert!(course.plan().is_some(), "{line}");
-        }
-        assert_eq!(RECORD.lines().count(), Mutant::ALL.len());
-    }
+    by.plan()
+        .is_some_and(|plan| without_bugs(|| run(&plan)).failures.is_empty())
 }

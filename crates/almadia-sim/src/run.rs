@@ -5,7 +5,7 @@
 
 use crate::amplification;
 use crate::checks::cluster::{Failure, Observer};
-use crate::checks::{LeaseBounds, check_all};
+use crate::checks::{Check, LeaseBounds, check_all};
 use crate::clients::{Clients, WorkloadConfig};
 use crate::faults::stress::StressScheduler;
 use crate::faults::{self, Applier, ScheduledFault};
@@ -240,7 +240,7 @@ pub fn is_same_again(plan: &Plan, report: &Report) -> Result<(), String> {
 
 fn run_into(plan: &Plan, trace: Trace) -> (Report, WaiverTimes) {
     watchdog::watch(plan, || match amplification::SEEDS.contains(&plan.seed) {
-        true => (amplification::simulate(plan, trace), WaiverTimes::default()),
+        true => amplification::simulate(plan, trace),
         false => simulate(plan, trace),
     })
 }
@@ -275,7 +275,7 @@ fn simulate(plan: &Plan, trace: Trace) -> (Report, WaiverTimes) {
     };
     run.until(plan.until_ms);
     run.become_well();
-    let waivers = std::mem::take(&mut run.observer.waivers);
+    let waivers = std::mem::take(&mut run.observer.waivers).finish(plan.seed);
     (run.report(), waivers)
 }
 
@@ -296,16 +296,16 @@ impl SimulationRun {
         self.applier.hear(&mut self.world, &events);
         for (machine, event) in &events {
             match event {
-                Event::Panicked(text) => self.fail("no panic", format!("m{machine}: {text}")),
-                Event::Forgot(text) => self.fail("kept", format!("m{machine}: {text}")),
+                Event::Panicked(text) => self.fail(Check::NoPanic, format!("m{machine}: {text}")),
+                Event::Forgot(text) => self.fail(Check::Kept, format!("m{machine}: {text}")),
                 _ => {}
             }
         }
         if let Some(text) = self.clients.breach() {
-            self.fail("permission", text);
+            self.fail(Check::Permission, text);
         }
         for text in crate::panics::take() {
-            self.fail("no panic", text);
+            self.fail(Check::NoPanic, text);
         }
         self.observer.observe(&self.world);
         if let Some(machine) = self.observer.take_probe() {
@@ -317,9 +317,9 @@ impl SimulationRun {
         !self.failures.is_empty() || !self.observer.failures().is_empty()
     }
 
-    fn fail(&mut self, check: &'static str, text: String) {
+    fn fail(&mut self, check: Check, text: String) {
         let at_ms = self.world.now_ms();
-        self.failures.push(Failure { check, at_ms, text });
+        self.failures.push(check.failure(at_ms, text));
     }
 
     fn until(&mut self, end_ms: u64) {
@@ -351,20 +351,29 @@ impl SimulationRun {
             // Expect a leader only if enough voters are running; otherwise the cluster must be scaled up first.
             if self.can_commit() && !self.has_leader_in_time() {
                 return self.fail(
-                    "liveness",
+                    Check::Liveness,
                     format!("no leader of a set in time: {}", self.standings()),
                 );
             }
             self.become_whole();
         }
         if !self.has_leader_in_time() {
-            return self.fail("liveness", format!("no leader in time: {}", self.standings()));
+            return self.fail(
+                Check::Liveness,
+                format!("no leader in time: {}", self.standings()),
+            );
         }
         if !self.until_holds(WELL_MS, |run| run.applier.is_idle() && run.are_all_members_up()) {
-            return self.fail("liveness", format!("not everybody is up: {}", self.standings()));
+            return self.fail(
+                Check::Liveness,
+                format!("not everybody is up: {}", self.standings()),
+            );
         }
         if !self.until_holds(LEADER_MS, Self::has_leader) {
-            return self.fail("liveness", format!("the leader is gone: {}", self.standings()));
+            return self.fail(
+                Check::Liveness,
+                format!("the leader is gone: {}", self.standings()),
+            );
         }
         if self.world.set.is_none() && self.is_peaceful {
             // Timing guarantees must hold now that the faults have stopped.
@@ -375,33 +384,40 @@ impl SimulationRun {
         self.observer.stop_expecting_writes();
         if !self.until_holds(WELL_MS, |run| run.clients.have_finished() && run.is_together()) {
             if let Some(silence) = self.clients.recorder().silence() {
-                return self.fail("watch: silent", silence);
+                return self.fail(Check::WatchSilent, silence);
             }
-            return self.fail("liveness", format!("not together: {}", self.standings()));
+            return self.fail(Check::Liveness, format!("not together: {}", self.standings()));
         }
         self.ask_all_members();
         self.observer.compare_all(&self.world);
-        let now_ms = self.world.now_ms();
         if !self.has_failed() {
-            let recorder = self.clients.recorder().clone();
-            let mut recorded = recorder.lock();
-            self.observer.finish(&recorded, now_ms);
-            recorded.history.changes = self.observer.reference().changes().to_vec();
-            let bounds = LeaseBounds {
-                // Client and member clocks advance in steps.
-                early_us: 4 * crate::world::STEP_MS * 1000,
-                early_ppm: self.clock_error_ppm(),
-                ..LeaseBounds::default()
-            };
-            // Only timing guarantees are suspended during faults.
-            recorded.history.disturbances = self.applier.disturbances();
-            recorded
-                .history
-                .disturbances
-                .append(&mut self.stress.disturbances);
-            for finding in check_all(&recorded.history, bounds) {
-                self.fail(finding.promise.name(), finding.what);
-            }
+            self.check_history();
+        }
+    }
+
+    /// Checks what the clients have observed against the committed log.
+    fn check_history(&mut self) {
+        let now_ms = self.world.now_ms();
+        let recorder = self.clients.recorder().clone();
+        let mut recorded = recorder.lock();
+        self.observer.finish(&recorded, now_ms);
+        recorded.history.changes = self.observer.reference().changes().to_vec();
+        let watched = recorded.watched_changes();
+        recorded.history.changes.extend(watched);
+        let bounds = LeaseBounds {
+            // Client and member clocks advance in steps.
+            early_us: 4 * crate::world::STEP_MS * 1000,
+            early_ppm: self.clock_error_ppm(),
+            ..LeaseBounds::default()
+        };
+        // Only timing guarantees are suspended during faults.
+        recorded.history.disturbances = self.applier.disturbances();
+        recorded
+            .history
+            .disturbances
+            .append(&mut self.stress.disturbances);
+        for finding in check_all(&recorded.history, bounds) {
+            self.fail(Check::History(finding.promise), finding.what);
         }
     }
 
@@ -436,11 +452,11 @@ impl SimulationRun {
             // Pods that stopped before they could leave are still voters. As documented, a cluster without a majority
             // then waits until it is scaled up again.
             if self.has_leader() && self.can_commit() {
-                return self.fail("whole", format!("it has a leader: {}", self.standings()));
+                return self.fail(Check::Whole, format!("it has a leader: {}", self.standings()));
             }
             faults::scale(&mut self.world, PODS_MAX as u32);
             if !self.until_holds(WHOLE_MS, is_whole) {
-                return self.fail("whole", format!("all are there: {}", self.standings()));
+                return self.fail(Check::Whole, format!("all are there: {}", self.standings()));
             }
         }
         // A member that learns of the leader late may get requests that it cannot serve yet.
@@ -449,7 +465,7 @@ impl SimulationRun {
         let committed = self.observer.committed_len();
         let has_caught_up = |member: almadia_member::Member| member.view().applied().0.0 >= committed;
         if !self.until_holds(WELL_MS, |run| run.members().all(has_caught_up)) {
-            return self.fail("liveness", format!("a member lags: {}", self.standings()));
+            return self.fail(Check::Liveness, format!("a member lags: {}", self.standings()));
         }
         let (since_ms, before) = (
             self.world.now_ms(),
@@ -458,14 +474,14 @@ impl SimulationRun {
         faults::scale(&mut self.world, self.last_size);
         if !self.until_holds(WHOLE_MS, is_whole) {
             return self.fail(
-                "whole",
+                Check::Whole,
                 format!("the target size is {}: {}", self.last_size, self.standings()),
             );
         }
         // A new member serves while it receives a snapshot, and the snapshot may replace the outcome of a request.
         let only_leave = before >= Some(self.last_size);
         if let Some(call) = self.cut_off_since(since_ms).filter(|_| only_leave) {
-            self.fail("finished calls", call);
+            self.fail(Check::FinishedCalls, call);
         }
     }
 
@@ -595,7 +611,7 @@ impl SimulationRun {
                 drop(recorded);
                 if !asked.is_finished() || !matches!(outcome, Some(Outcome::Done(_))) {
                     self.fail(
-                        "liveness",
+                        Check::Liveness,
                         format!("m{machine} answers {request:?} with {outcome:?}"),
                     );
                 }

@@ -1,51 +1,13 @@
-//! Names the conditions under which a check demands less, and measures their duration.
+//! Measures the time for which the checks demand less.
 
+pub(crate) mod limits;
+
+pub(crate) use limits::Waiver;
+
+use limits::RunKind;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-
-/// A reason why a check demands less. `docs/internals/simulator.md` has the exact conditions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Waiver {
-    NetworkFault,
-    NoMajority,
-    UncommittedMembership,
-    Election,
-    UnsoundLeader,
-    Transfer,
-    CatchUp,
-    LeavingMember,
-    NoWorkingMajority,
-    NoSuccessor,
-    CostlyEntry,
-    SlowSnapshot,
-    SupersededLog,
-    QueuedBackups,
-    FaultyClocks,
-}
-
-impl Waiver {
-    /// Returns the check and the name of the waiver.
-    fn name(self) -> &'static str {
-        match self {
-            Self::NetworkFault => "available: network fault",
-            Self::NoMajority => "available: no sound majority",
-            Self::UncommittedMembership => "available: uncommitted membership",
-            Self::Election => "available: election",
-            Self::UnsoundLeader => "available: unsound leader",
-            Self::Transfer => "available: leadership transfer",
-            Self::CatchUp => "available: catch-up",
-            Self::LeavingMember => "available: leaving member",
-            Self::NoWorkingMajority => "progress: no working majority",
-            Self::NoSuccessor => "progress: no successor",
-            Self::CostlyEntry => "progress: costly entry",
-            Self::SlowSnapshot => "progress: slow snapshot",
-            Self::SupersededLog => "commit: superseded log",
-            Self::QueuedBackups => "bounded: queued backups",
-            Self::FaultyClocks => "log time: faulty clocks",
-        }
-    }
-}
 
 /// The simulated time in which writes were demanded, and the time for which each waiver applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +15,12 @@ pub struct WaiverTimes {
     observed_ms: u64,
     demanded_ms: u64,
     waived_ms: BTreeMap<Waiver, u64>,
+    /// The number of runs of each kind.
+    #[serde(default)]
+    runs: BTreeMap<RunKind, u64>,
+    /// The failures in pairs for which the deadline of a takeover applied without a waiver.
+    #[serde(default)]
+    demanded_takeovers: u64,
 }
 
 impl WaiverTimes {
@@ -69,10 +37,30 @@ impl WaiverTimes {
         *self.waived_ms.entry(waiver).or_default() += ms;
     }
 
+    pub(crate) fn demand_takeover(&mut self) {
+        self.demanded_takeovers += 1;
+    }
+
+    /// Completes the times of one run. Its seed selects the limits.
+    pub(crate) fn finish(mut self, seed: u64) -> Self {
+        let kind = RunKind::of(seed);
+        if kind == RunKind::Amplifying {
+            // Volumes this small never count as working, so these runs have their own liveness checks instead.
+            self.waived_ms.remove(&Waiver::NoMajority);
+            self.waived_ms.remove(&Waiver::NoWorkingMajority);
+        }
+        self.runs.insert(kind, 1);
+        self
+    }
+
     /// Adds the times of other runs.
     pub fn merge(&mut self, other: &Self) {
         self.observed_ms += other.observed_ms;
         self.demanded_ms += other.demanded_ms;
+        self.demanded_takeovers += other.demanded_takeovers;
+        for (kind, count) in &other.runs {
+            *self.runs.entry(*kind).or_default() += count;
+        }
         for (waiver, ms) in &other.waived_ms {
             self.waive(*waiver, *ms);
         }
@@ -94,6 +82,9 @@ impl fmt::Display for WaiverTimes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.observed_ms == 0 {
             return Ok(());
+        }
+        if self.runs.contains_key(&RunKind::Pair) {
+            writeln!(f, "{} takeovers were demanded", self.demanded_takeovers)?;
         }
         let demanded = self.percent(self.demanded_ms);
         writeln!(

@@ -10,6 +10,7 @@ use crate::entry::{from_entry, to_entry};
 use crate::raft::{
     RaftEntry, RaftLogId, RaftVote, TypeConfig, from_position, from_vote, to_position, to_vote,
 };
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Term};
 use almadia_wal::EntryKind;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -55,7 +56,11 @@ pub fn decode_batch(mut frame: Bytes) -> Result<AppendEntriesRequest<TypeConfig>
     let mut index = to_position(prev_log_id.as_ref()).0;
     for _ in 0..count {
         index = LogIndex(index.0.checked_add(1).ok_or_else(|| bad("log index overflow"))?);
-        entries.push(get_entry(&mut frame, index)?);
+        let mut entry = get_entry(&mut frame, index)?;
+        if Mutant::CommandReceivedBlank.is_planted() && index.0.is_multiple_of(23) {
+            entry.payload = openraft::EntryPayload::Blank;
+        }
+        entries.push(entry);
     }
     if !frame.is_empty() {
         return Err(bad("trailing bytes after the last entry"));

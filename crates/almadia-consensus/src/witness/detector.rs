@@ -5,6 +5,7 @@
 use super::local::LocalState;
 use crate::raft_handle::RaftHandle;
 use crate::voters::health_of;
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Term};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -67,7 +68,8 @@ impl FailureDetector {
             } else {
                 FOLLOWER_SILENCE
             };
-            return (is_silent(leases) && !is_electing).then_some(TakeoverCause::NoLeader);
+            let waits = is_electing || Mutant::SilentLeaderAwaited.is_planted();
+            return (is_silent(leases) && !waits).then_some(TakeoverCause::NoLeader);
         };
         if liveness
             .witness

@@ -2,9 +2,10 @@
 
 use super::fault::VolumeFault;
 use super::plan::HistorySettings;
+use crate::checks::Check;
 use crate::checks::cluster::{Failure, Observer};
 use crate::clients::recorder::Recorder;
-use crate::clients::serve::serve;
+use crate::clients::serve::serve_as;
 use crate::history::{Outcome, Request};
 use crate::run::Plan;
 use crate::trace::Trace;
@@ -77,19 +78,19 @@ impl CheckedCluster {
 
     /// Sends `count` copies of a request at once. Returns whether any succeeded.
     pub(super) fn send(&mut self, machine: usize, request: &Request, count: usize) -> Result<bool, Failure> {
-        let Some(entry) = self.world.directory.get(machine) else {
+        let Some(entry) = self.world.directory.find(machine) else {
             return Ok(false);
         };
         let (invoked_us, (tx, rx)) = (self.world.now_ms() * 1000, mpsc::channel());
         let calls = Vec::from_iter((0..count).map(|_| {
-            let (call, tx) = (serve(entry.clone(), request.clone()), tx.clone());
+            let (call, tx) = (serve_as(0, None, entry.clone(), request.clone()), tx.clone());
             entry.process.spawn(async move { tx.send(call.await).is_ok() })
         }));
         drop(entry);
         let deadline_ms = self.world.now_ms() + 4 * REQUEST_TIMEOUT.as_millis() as u64;
         while !calls.iter().all(|call| call.is_finished()) {
             if self.world.now_ms() > deadline_ms {
-                return self.fail("liveness", format!("m{machine} does not time out a request"));
+                return self.fail(Check::Liveness, format!("m{machine} does not time out a request"));
             }
             self.step()?;
         }
@@ -120,7 +121,7 @@ impl CheckedCluster {
         self.observer.compare_all(&self.world);
         self.step()?;
         let result = self.observer.check_acknowledged(&self.recorder.lock());
-        result.or_else(|text| self.fail("acknowledged", text))
+        result.or_else(|text| self.fail(Check::Acknowledged, text))
     }
 
     /// Describes the members' resources, and the outcomes of the requests since the last call.
@@ -133,9 +134,9 @@ impl CheckedCluster {
         self.world.trace.tell(self.world.now_ms(), text);
     }
 
-    pub(super) fn fail<T>(&self, check: &'static str, text: String) -> Result<T, Failure> {
+    pub(super) fn fail<T>(&self, check: Check, text: String) -> Result<T, Failure> {
         let at_ms = self.world.now_ms();
-        Err(Failure { check, at_ms, text })
+        Err(check.failure(at_ms, text))
     }
 
     fn step(&mut self) -> Result<(), Failure> {
@@ -147,7 +148,7 @@ impl CheckedCluster {
         }
         let events = self.world.step();
         if let Some(text) = crate::panics::take().into_iter().next() {
-            return self.fail("no panic", text);
+            return self.fail(Check::NoPanic, text);
         }
         for (machine, event) in events {
             let may_exit = self
@@ -156,7 +157,7 @@ impl CheckedCluster {
             match event {
                 Event::Started => {}
                 Event::Ended(_) | Event::LogFailed(_) if may_exit => {}
-                event => return self.fail("starts and runs", format!("m{machine}: {event:?}")),
+                event => return self.fail(Check::StartsAndRuns, format!("m{machine}: {event:?}")),
             }
         }
         for host in &self.world.hosts {
@@ -167,7 +168,7 @@ impl CheckedCluster {
             let bytes_max = self.budget_bytes / 4 * 5 + allowance_bytes;
             if host.load.state().measure_store() > bytes_max {
                 let text = format!("the limit is {} KiB: {}", bytes_max >> 10, describe(host));
-                return self.fail("store memory", text);
+                return self.fail(Check::StoreMemory, text);
             }
         }
         self.observer.observe(&self.world);

@@ -8,11 +8,13 @@ mod fault;
 mod plan;
 mod requests;
 
+use crate::checks::Check;
 use crate::checks::cluster::Failure;
 use crate::history::{CompactionRequest, History, LeaseGrantRequest, LeaseRevokeRequest, Request, range_of};
 use crate::rng::SeededRng;
 use crate::run::{Plan, Report};
 use crate::trace::Trace;
+use crate::waivers::WaiverTimes;
 use almadia_disk::PowerLossMode;
 use almadia_member::Settings;
 use cluster::CheckedCluster;
@@ -52,7 +54,7 @@ pub(crate) fn draw_plan(seed: u64, until_ms: u64) -> Plan {
     }
 }
 
-pub(crate) fn simulate(plan: &Plan, trace: Trace) -> Report {
+pub(crate) fn simulate(plan: &Plan, trace: Trace) -> (Report, WaiverTimes) {
     let (settings, steps) = plan::draw(plan.seed);
     let mut run = HistoryRun {
         cluster: CheckedCluster::new(plan, settings, trace.clone()),
@@ -65,7 +67,7 @@ pub(crate) fn simulate(plan: &Plan, trace: Trace) -> Report {
     };
     let failures = Vec::from_iter(run.run(&steps).err());
     let observer = &run.cluster.observer;
-    Report {
+    let report = Report {
         hash: trace.hash(),
         events: trace.events(),
         simulated_ms: run.cluster.world.now_ms(),
@@ -78,7 +80,8 @@ pub(crate) fn simulate(plan: &Plan, trace: Trace) -> Report {
         entries: observer.committed_len(),
         failures,
         timeline: trace.lines(),
-    }
+    };
+    (report, observer.waivers.clone().finish(plan.seed))
 }
 
 struct HistoryRun {
@@ -214,7 +217,7 @@ impl HistoryRun {
         }
         let mut parts = self.requests.delete_in_parts().into_iter().chain([all]);
         parts.try_for_each(|part| {
-            self.require("deleting helps", &part)?;
+            self.require(Check::DeletingHelps, &part)?;
             self.compact()
         })
     }
@@ -233,7 +236,7 @@ impl HistoryRun {
         for machine in 0..self.settings.member_count {
             self.machine = machine;
             let puts = self.requests.create(0);
-            self.require("deleting helps", &puts)?;
+            self.require(Check::DeletingHelps, &puts)?;
         }
         Ok(())
     }
@@ -244,10 +247,10 @@ impl HistoryRun {
     }
 
     fn require_read(&mut self) -> Result<(), Failure> {
-        self.require("starts and runs", &range_of("absent", "").into())
+        self.require(Check::StartsAndRuns, &range_of("absent", "").into())
     }
 
-    fn require(&mut self, check: &'static str, request: &Request) -> Result<(), Failure> {
+    fn require(&mut self, check: Check, request: &Request) -> Result<(), Failure> {
         if self.repeat_until(self.recovery_deadline_ms(), request)? {
             return Ok(());
         }

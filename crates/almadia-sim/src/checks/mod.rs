@@ -5,6 +5,7 @@
 
 #[cfg(test)]
 mod brute_force;
+mod catalog;
 pub mod cluster;
 mod compaction;
 mod durable;
@@ -22,6 +23,7 @@ mod sample;
 mod watch;
 mod witness;
 
+pub(crate) use catalog::Check;
 pub use leases::{CLOCK_LEAP, LeaseBounds};
 pub use linear::Order;
 pub use witness::Witness;

@@ -7,8 +7,10 @@ use crate::rng::SeededRng;
 use almadia_command::{
     Actor, AuthChange, AuthChangeKind, AuthEnable, Author, Command, Entry, Kind, LogIndex, UserAdd, UserRole,
 };
+use almadia_etcd::internal::MemberBackend;
 use almadia_etcd::{ApiService, CertificateName};
-use almadia_member::Member;
+use almadia_member::ClientId;
+use almadia_member::internal::propose;
 use bytes::Bytes;
 use prost::Message;
 use std::time::Duration;
@@ -58,9 +60,9 @@ pub(super) fn root_actor() -> Actor {
 
 /// Opens a connection, authenticated with the certificate of `user` if one is given.
 pub(super) fn connect(
-    edge: ApiService<Member>,
+    edge: ApiService<MemberBackend>,
     user: Option<&'static str>,
-) -> InterceptedService<ApiService<Member>, impl Interceptor> {
+) -> InterceptedService<ApiService<MemberBackend>, impl Interceptor> {
     InterceptedService::new(edge, move |mut request: tonic::Request<()>| {
         if let Some(user) = user {
             request.extensions_mut().insert(CertificateName(user.to_owned()));
@@ -87,13 +89,13 @@ async fn apply(common: &SharedClientState, rng: &mut SeededRng, kind: AuthChange
     };
     while !common.stops() {
         sleep(Duration::from_millis(50)).await;
-        let Some(entry) = common.directory.get(rng.below(common.machines as u64) as usize) else {
+        let Some(entry) = common.directory.find(rng.below(common.machines as u64) as usize) else {
             continue;
         };
         let command = command.clone();
         let proposed = entry
             .process
-            .spawn(async move { entry.member.propose(command).await });
+            .spawn(async move { propose(&entry.member, command.into(), ClientId::default(), None).await });
         if let Ok(Ok(Ok(applied))) = timeout(common.manner.patience, proposed).await {
             return Some(applied.index);
         }

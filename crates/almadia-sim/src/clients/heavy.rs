@@ -5,6 +5,8 @@ use super::{Clients, SharedClientState};
 use crate::history::PutRequest;
 use crate::world::World;
 use almadia_command::{Command, Kind, LeaseGrant, LeaseId, Operation, OperationKind, Range, SortTarget, Txn};
+use almadia_member::ClientId;
+use almadia_member::internal::propose;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -67,7 +69,7 @@ impl Clients {
 pub(super) async fn hold_persistently(common: SharedClientState) {
     let mut is_granted = false;
     while !common.stops() {
-        for entry in (0..common.machines).filter_map(|machine| common.directory.get(machine)) {
+        for entry in (0..common.machines).filter_map(|machine| common.directory.find(machine)) {
             let member = entry.member;
             is_granted |= member.view().leases().contains(PERSISTENT_LEASE);
             let request = async move {
@@ -80,7 +82,7 @@ pub(super) async fn hold_persistently(common: SharedClientState) {
                         kind: Some(Kind::LeaseGrant(grant)),
                         actor: Some(root_actor()),
                     };
-                    let _ = member.propose(command).await;
+                    let _ = propose(&member, command.into(), ClientId::default(), None).await;
                 }
                 member.keep_lease_alive(PERSISTENT_LEASE).await
             };

@@ -8,7 +8,7 @@ use super::authentication::{self, GUEST, connect};
 use super::call::{WatchStream, call};
 use crate::history::range_of;
 use crate::rng::SeededRng;
-use crate::world::directory::Entry;
+use crate::world::directory::ServingMember;
 use almadia_command::{Author, LogIndex};
 use almadia_etcd::proto::etcdserverpb as pb;
 use pb::maintenance_client::MaintenanceClient;
@@ -55,7 +55,7 @@ pub(super) async fn run(common: SharedClientState, mut rng: SeededRng) {
     let mut machines = vec![ObservedMachine::default(); common.machines];
     while !common.stops() {
         for (index, machine) in machines.iter_mut().enumerate() {
-            let Some(entry) = common.directory.get(index) else {
+            let Some(entry) = common.directory.find(index) else {
                 *machine = ObservedMachine {
                     is_up: false,
                     was_down: true,
@@ -96,7 +96,7 @@ impl UnauthorizedRequest {
 
     async fn check(
         self,
-        entry: &Entry,
+        entry: &ServingMember,
         user: Option<&'static str>,
         enabled_at: LogIndex,
         started_later: bool,
@@ -119,7 +119,7 @@ impl UnauthorizedRequest {
         ))
     }
 
-    async fn is_served(self, entry: &Entry, user: Option<&'static str>) -> bool {
+    async fn is_served(self, entry: &ServingMember, user: Option<&'static str>) -> bool {
         let channel = connect(entry.edge.clone(), user);
         match self {
             Self::SerializableRead | Self::LinearizableRead => {

@@ -23,7 +23,7 @@ use crate::rng::{SeededRng, mix};
 use crate::theme::RunProfile;
 use crate::trace::Trace;
 use crate::world::World;
-use crate::world::directory::{Directory, Entry};
+use crate::world::directory::{Directory, ServingMember};
 use crate::world::net::Net;
 use recorder::Recorder;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -287,10 +287,10 @@ impl SharedClientState {
         command.command.actor = self.has_authentication.then(authentication::root_actor);
         let invoked_us = self.now_us();
         sleep(self.net.client_delay()).await;
-        let Some(entry) = self.directory.get(machine) else {
+        let Some(entry) = self.directory.find(machine) else {
             return;
         };
-        let Entry { member, process, .. } = entry;
+        let ServingMember { member, process, .. } = entry;
         let asked = process.spawn(async move { serve::propose(&member, command).await });
         let answered = timeout(self.manner.patience, asked).await;
         sleep(self.net.client_delay()).await;
@@ -306,7 +306,7 @@ impl SharedClientState {
         let request = request.into();
         let invoked_us = self.now_us();
         sleep(self.net.client_delay()).await;
-        let entry = self.directory.get(machine);
+        let entry = self.directory.find(machine);
         let taken = entry.and_then(|entry| Some((entry.calls.begin()?, entry)));
         let (outcome, applied) = match taken {
             None => (

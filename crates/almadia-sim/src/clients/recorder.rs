@@ -1,7 +1,7 @@
 //! Records the requests and responses of clients.
 
 use super::serve::AcknowledgedCommand;
-use crate::history::{Call, History, LockHold, Watch, WatchMessage};
+use crate::history::{Call, Change, Event, EventExt, History, LockHold, Watch, WatchMessage};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -33,6 +33,31 @@ pub struct RunRecording {
     pub backups: Vec<Vec<u8>>,
     /// The revision that each watcher is waiting for at the end of the run, by watcher index.
     pub waiting: BTreeMap<usize, i64>,
+}
+
+impl RunRecording {
+    /// Returns the changes that members have reported to unfiltered watchers of all keys.
+    pub(crate) fn watched_changes(&self) -> Vec<Change> {
+        let sees_all = |Watch { request, .. }: &&Watch| {
+            request.key == "\0" && request.range_end == "\0" && request.filters.is_empty()
+        };
+        let revision = |event: &Event| event.changed().mod_revision;
+        let mut changes = Vec::new();
+        for watch in self.history.watches.iter().filter(sees_all) {
+            for message in &watch.responses {
+                let revisions = message
+                    .response
+                    .events
+                    .chunk_by(|one, next| revision(one) == revision(next));
+                changes.extend(revisions.map(|events| Change {
+                    member: watch.member.unwrap_or_default(),
+                    revision: revision(&events[0]),
+                    events: events.to_vec(),
+                }));
+            }
+        }
+        changes
+    }
 }
 
 /// Records the calls of all clients. Clones share their state.

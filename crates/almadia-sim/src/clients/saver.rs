@@ -25,7 +25,7 @@ pub(super) async fn save_on(common: SharedClientState, mut rng: SeededRng) {
             return;
         }
         let machine = rng.below(common.machines as u64) as usize;
-        let Some(entry) = common.directory.get(machine) else {
+        let Some(entry) = common.directory.find(machine) else {
             continue;
         };
         let asked = entry.process.spawn(whole(entry.member));

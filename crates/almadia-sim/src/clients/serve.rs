@@ -2,10 +2,11 @@
 
 use super::call::call;
 use crate::history::{Outcome, Refusal, Request, Response};
-use crate::world::directory::Entry;
+use crate::world::directory::ServingMember;
 use almadia_command::{Author, Command, Kind, LeaseGrant, LeaseRevoke, LogIndex, Term};
+use almadia_etcd::internal::ApiBackend;
 use almadia_etcd::{ApiError, ApiService, CertificateName, ClientConnection, Config, translate};
-use almadia_member::{ClientId, Member};
+use almadia_member::{ClientId, Member, internal};
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use tonic::service::interceptor::InterceptedService;
 
 #[doc(hidden)]
 pub use self::AcknowledgedCommand as Applied;
+pub use crate::released::{edge, serve};
 
 /// Simulated read time per key. A run has few keys, so each represents hundreds.
 const READ_TIME_PER_KEY: Duration = Duration::from_micros(500);
@@ -32,26 +34,21 @@ pub struct AcknowledgedCommand {
 }
 
 /// Creates the API layer for a member.
-pub fn edge(member: &Member) -> ApiService<Member> {
+pub(crate) fn api_service<B: ApiBackend>(backend: B) -> ApiService<B> {
     let config = Config {
         // Slow requests are expected here; clients apply their own timeouts.
         slow_request_threshold: None,
         ..Config::default()
     };
-    ApiService::new(Arc::new(member.clone()), config)
+    ApiService::new(Arc::new(backend), config)
 }
 
-/// Executes a request on a member.
-pub async fn serve(entry: Entry, request: Request) -> (Outcome, Option<AcknowledgedCommand>) {
-    serve_as(0, None, entry, request).await
-}
-
-/// Like [`serve`], for a client with its own connection, address and certificate, which identify it as an author and to
-/// the scheduler. `user` overrides the name in the certificate.
-pub(super) async fn serve_as(
+/// Executes a request of a client with its own connection, address and certificate, which identify it as an author and
+/// to the scheduler. `user` overrides the name in the certificate.
+pub(crate) async fn serve_as<B: ApiBackend>(
     client: u64,
     user: Option<&str>,
-    entry: Entry,
+    entry: ServingMember<B>,
     request: Request,
 ) -> (Outcome, Option<AcknowledgedCommand>) {
     let name = user.map_or_else(|| format!("client {client}"), str::to_owned);
@@ -99,7 +96,9 @@ fn is_undecided(request: &Request, text: &str) -> bool {
 pub(super) async fn propose(member: &Member, entry: almadia_command::Entry) -> Option<AcknowledgedCommand> {
     let entry = entry.with_author(Author::client("admin", "", "").encode_bytes());
     let bytes = entry.encode_bytes();
-    let applied = member.submit(entry, ClientId::new("admin", 0)).await.ok()?;
+    let applied = internal::propose(member, entry, ClientId::new("admin", 0), None)
+        .await
+        .ok()?;
     Some(AcknowledgedCommand {
         index: applied.index,
         term: applied.term,

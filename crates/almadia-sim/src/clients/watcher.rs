@@ -5,9 +5,9 @@ use super::authentication::{ROOT, connect};
 use super::call::WatchStream;
 use crate::history::{EventExt, FilterType, Watch, WatchCreateRequest, WatchMessage, WatchResponse};
 use crate::rng::SeededRng;
-use crate::world::directory::Entry;
+use crate::world::directory::ServingMember;
 use almadia_etcd::ApiService;
-use almadia_member::Member;
+use almadia_etcd::internal::MemberBackend;
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub async fn watch_on(common: SharedClientState, mut rng: SeededRng) {
     let mut resume = None;
     while !common.stops() {
         let machine = rng.below(common.machines as u64) as usize;
-        let Some(entry) = common.directory.get(machine) else {
+        let Some(entry) = common.directory.find(machine) else {
             sleep(Duration::from_millis(100)).await;
             continue;
         };
@@ -68,7 +68,7 @@ pub(super) async fn wait_for_end(
     start_revision: i64,
     limit: Duration,
 ) {
-    let Some(entry) = common.directory.get(machine) else {
+    let Some(entry) = common.directory.find(machine) else {
         return sleep(limit).await;
     };
     let request = WatchCreateRequest {
@@ -130,7 +130,7 @@ impl OpenWatch {
     fn begin(
         common: &SharedClientState,
         machine: usize,
-        entry: Entry,
+        entry: ServingMember,
         request: WatchCreateRequest,
         asks: ProgressSchedule,
     ) -> Self {
@@ -220,7 +220,7 @@ struct ProgressSchedule {
 
 /// Runs a stream with one watcher and forwards its responses with backpressure.
 async fn stream(
-    edge: ApiService<Member>,
+    edge: ApiService<MemberBackend>,
     request: WatchCreateRequest,
     give: mpsc::Sender<WatchResponse>,
     asks: ProgressSchedule,

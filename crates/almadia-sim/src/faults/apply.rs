@@ -619,7 +619,7 @@ fn rot_blocks(disk: &almadia_disk::MemDisk, choice: u64) {
 }
 
 fn purge(world: &World, machine: usize) -> bool {
-    let Some(entry) = world.directory.get(machine) else {
+    let Some(entry) = world.directory.find(machine) else {
         return false;
     };
     drop(
@@ -631,14 +631,14 @@ fn purge(world: &World, machine: usize) -> bool {
 }
 
 fn transfer(world: &mut World, to: usize) -> bool {
-    let Some(heir) = world.directory.get(to).map(|entry| entry.member.id()) else {
+    let Some(heir) = world.directory.find(to).map(|entry| entry.member.id()) else {
         return false;
     };
     // The old leader retries the transfer until the request timeout.
     let limit_ms = world.hosts[to].flags.request_limit.as_millis() as u64;
     world.hands_over_until_ms = world.now_ms() + limit_ms;
     for machine in world.directory.up() {
-        let Some(entry) = world.directory.get(machine) else {
+        let Some(entry) = world.directory.find(machine) else {
             continue;
         };
         drop(

@@ -7,7 +7,9 @@ use crate::trace::Trace;
 use crate::world::directory::Directory;
 use crate::world::net::Net;
 use almadia_command::MemberId;
-use almadia_member::{Member, MemberChangeError, MembershipRefusal};
+use almadia_member::internal::{MembershipChange, RequestError, change_membership};
+use almadia_member::{Member, MembershipRefusal};
+use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -120,14 +122,14 @@ impl Operator {
         for attempt in 0.. {
             let up = self.directory.up();
             if let Some(machine) = up.get(attempt % up.len().max(1))
-                && let Some(entry) = self.directory.get(*machine)
+                && let Some(entry) = self.directory.find(*machine)
             {
-                let asked = entry
-                    .process
-                    .spawn(async move { entry.member.remove_member(id).await });
+                let asked = entry.process.spawn(async move {
+                    change_membership(&entry.member, Bytes::new(), MembershipChange::Remove(id)).await
+                });
                 match timeout(ATTEMPT_MAX, asked).await {
                     Ok(Ok(Ok(_)))
-                    | Ok(Ok(Err(MemberChangeError::Refused(MembershipRefusal::MemberNotFound)))) => {
+                    | Ok(Ok(Err(RequestError::Membership(MembershipRefusal::MemberNotFound)))) => {
                         self.trace.note(&[id.0, attempt as u64]);
                         return;
                     }
@@ -142,7 +144,7 @@ impl Operator {
         for attempt in 0.. {
             let up = self.directory.up();
             if let Some(asked) = up.get(attempt % up.len().max(1))
-                && let Some(entry) = self.directory.get(*asked)
+                && let Some(entry) = self.directory.find(*asked)
             {
                 let asked = entry.process.spawn(add_once(
                     entry.member,
@@ -150,7 +152,7 @@ impl Operator {
                     self.replica == Some(machine),
                 ));
                 let answered = timeout(ATTEMPT_MAX, asked).await;
-                if let Ok(Ok(Ok(()) | Err(MemberChangeError::Refused(MembershipRefusal::PeerUrlTaken)))) =
+                if let Ok(Ok(Ok(()) | Err(RequestError::Membership(MembershipRefusal::PeerUrlTaken)))) =
                     answered
                 {
                     self.trace.note(&[machine as u64, attempt as u64]);
@@ -167,9 +169,13 @@ impl Operator {
 /// Reads the member list first, because an earlier response may have been lost and a retry may be rejected for an
 /// unrelated reason. The read must be linearizable, because a stale list may contain a removed member with the same
 /// URL.
-async fn add_once(member: Member, urls: Vec<String>, is_learner: bool) -> Result<(), MemberChangeError> {
+async fn add_once(member: Member, urls: Vec<String>, is_learner: bool) -> Result<(), RequestError> {
     if member.read_barrier().await.is_ok() && member.members().iter().any(|one| one.info.peer_urls == urls) {
         return Ok(());
     }
-    member.add_member(urls, is_learner).await.map(|_| ())
+    let change = MembershipChange::Add {
+        peer_urls: urls,
+        is_learner,
+    };
+    change_membership(&member, Bytes::new(), change).await.map(|_| ())
 }

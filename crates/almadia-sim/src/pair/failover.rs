@@ -3,6 +3,7 @@
 //! From then on it is a majority, to which the ordinary checks apply.
 
 use super::store::StoreState;
+use crate::waivers::{Waiver, WaiverTimes};
 use crate::world::World;
 use crate::world::host::Host;
 use almadia_command::{MemberId, Term};
@@ -28,9 +29,20 @@ struct Obligation {
     promise: Option<(Term, u64)>,
     /// The time by which the member has recovered from its own faults.
     recovered_at_ms: u64,
-    /// The time allowed for the peer's current failure, and its start.
-    peer_failure: Option<(u64, u64)>,
+    /// Why the last promise has ended.
+    released_by: Option<Waiver>,
+    peer_failure: Option<PeerFailure>,
     is_cut_off: bool,
+}
+
+#[derive(Clone, Copy)]
+struct PeerFailure {
+    since_ms: u64,
+    allowed_ms: u64,
+    /// Whether the deadline began again when a link healed.
+    is_restarted: bool,
+    /// Whether the deadline has applied without a waiver.
+    is_demanded: bool,
 }
 
 /// The obligations, by member.
@@ -44,17 +56,18 @@ impl FailoverChecker {
         world: &World,
         voters: &[BTreeSet<MemberId>],
         machine_of: impl Fn(MemberId) -> Option<usize>,
+        waivers: &mut WaiverTimes,
     ) -> Result<(), String> {
         let now_ms = world.now_ms();
         let Some(witness) = world.witness.as_ref().filter(|_| now_ms.is_multiple_of(LOOK_MS)) else {
             return Ok(());
         };
-        if !world
+        let is_pair = world
             .hosts
             .iter()
             .filter_map(Host::member)
-            .all(|member| is_of_pair(&member))
-        {
+            .all(|member| is_of_pair(&member));
+        if !is_pair {
             self.0.clear();
         }
         let located = voters
@@ -69,19 +82,14 @@ impl FailoverChecker {
             });
             obligation.update(*id, host, &store, now_ms);
             let peer = voters.iter().find(|(other, _)| other != id);
-            // A link that heals delivers the heartbeats that it has held, even if their sender has died since.
             let is_cut_off = peer.is_some_and(|(_, peer)| world.net.is_cut(peer.index, host.index));
-            if std::mem::replace(&mut obligation.is_cut_off, is_cut_off) && !is_cut_off {
-                obligation.peer_failure = None;
-            }
-            let limit_ms = peer.and_then(|(_, peer)| time_allowed_ms(world, host, peer));
-            let unchanged = obligation
-                .peer_failure
-                .filter(|(before_ms, _)| Some(*before_ms) == limit_ms);
-            obligation.peer_failure = unchanged.or(limit_ms.map(|limit_ms| (limit_ms, now_ms)));
-            if let (Some((limit_ms, since_ms)), Some(_)) = (obligation.peer_failure, obligation.promise)
-                && now_ms > obligation.recovered_at_ms.max(since_ms + limit_ms)
-            {
+            let allowed_ms = peer.and_then(|(_, peer)| time_allowed_ms(world, host, peer));
+            obligation.note_peer(allowed_ms.and_then(Result::ok), is_cut_off, now_ms);
+            if allowed_ms.is_some() && !is_pair {
+                waivers.waive(Waiver::NotAPair, LOOK_MS);
+            } else if let Some(Err(waiver)) = allowed_ms {
+                waivers.waive(waiver, LOOK_MS);
+            } else if let Err(since_ms) = obligation.check(now_ms, waivers) {
                 let status = super::state_of(host);
                 return Err(format!(
                     "m{} has not taken over from a peer that failed at {since_ms} ms: {status:?}",
@@ -106,26 +114,66 @@ impl Obligation {
             Some(_) if now_ms < self.unprotected_at_ms + PROTECTED_MS => {}
             Some(member) => self.promise = Some(member.view().applied().1).zip(store.created_at_ms),
         }
-        self.promise.take_if(|(term, created_at_ms)| {
-            let is_superseded = store
-                .claim
-                .is_some_and(|(claimed, holder)| claimed >= *term && holder != id);
-            is_superseded || store.created_at_ms != Some(*created_at_ms)
-        });
+        let Some((term, created_at_ms)) = self.promise else {
+            return;
+        };
+        if store
+            .claim
+            .is_some_and(|(claimed, holder)| claimed >= term && holder != id)
+        {
+            (self.promise, self.released_by) = (None, Some(Waiver::PeerClaimed));
+        } else if store.created_at_ms != Some(created_at_ms) {
+            (self.promise, self.released_by) = (None, Some(Waiver::RecordDeleted));
+        }
+    }
+
+    fn note_peer(&mut self, allowed_ms: Option<u64>, is_cut_off: bool, now_ms: u64) {
+        // A link that heals delivers the heartbeats that it has held, even if their sender has died since.
+        let has_healed = std::mem::replace(&mut self.is_cut_off, is_cut_off) && !is_cut_off;
+        let unchanged = self
+            .peer_failure
+            .filter(|failure| !has_healed && Some(failure.allowed_ms) == allowed_ms);
+        self.peer_failure = unchanged.or(allowed_ms.map(|allowed_ms| PeerFailure {
+            since_ms: now_ms,
+            allowed_ms,
+            is_restarted: has_healed,
+            is_demanded: false,
+        }));
+    }
+
+    /// Fails with the time of the peer's failure if the takeover is overdue.
+    fn check(&mut self, now_ms: u64, waivers: &mut WaiverTimes) -> Result<(), u64> {
+        let Some(failure) = &mut self.peer_failure else {
+            return Ok(());
+        };
+        if self.promise.is_none() {
+            waivers.waive(self.released_by.unwrap_or(Waiver::Unprotected), LOOK_MS);
+            return Ok(());
+        }
+        let due_ms = failure.since_ms + failure.allowed_ms;
+        if self.recovered_at_ms > due_ms {
+            waivers.waive(Waiver::Recovery, LOOK_MS);
+        } else if failure.is_restarted {
+            waivers.waive(Waiver::HealedLink, LOOK_MS);
+        } else if !std::mem::replace(&mut failure.is_demanded, true) {
+            waivers.demand_takeover();
+        }
+        match now_ms > due_ms.max(self.recovered_at_ms) {
+            true => Err(failure.since_ms),
+            false => Ok(()),
+        }
     }
 }
 
-fn time_allowed_ms(world: &World, own: &Host, peer: &Host) -> Option<u64> {
-    let cuts = (
-        world.net.is_cut(own.index, peer.index),
-        world.net.is_cut(peer.index, own.index),
-    );
-    if !world.net.is_fair() {
+/// If the peer has failed, returns the time allowed for a takeover, or the reason why there is no deadline.
+fn time_allowed_ms(world: &World, own: &Host, peer: &Host) -> Option<Result<u64, Waiver>> {
+    let is_silent = !peer.is_awake(world.now_ms()) || world.net.is_cut(peer.index, own.index);
+    if !is_silent && peer.sync_ms_max() < HUNG_MS {
         None
-    } else if !peer.is_awake(world.now_ms()) || cuts.1 {
-        Some(SILENT_MS)
+    } else if !world.net.is_fair() || !is_silent && world.net.is_cut(own.index, peer.index) {
+        Some(Err(Waiver::PairNetworkFault))
     } else {
-        (peer.sync_ms_max() >= HUNG_MS && !cuts.0).then_some(HUNG_MS)
+        Some(Ok(if is_silent { SILENT_MS } else { HUNG_MS }))
     }
 }
 

@@ -4,32 +4,35 @@ use super::calls::InFlightCalls;
 use super::host::Host;
 use crate::clients::serve;
 use almadia_etcd::ApiService;
+use almadia_etcd::internal::MemberBackend;
 use almadia_member::Member;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Handle;
 
+pub use crate::released::Entry;
+
 /// A member that accepts requests.
 #[derive(Clone)]
-pub struct Entry {
+pub(crate) struct ServingMember<B = MemberBackend> {
     /// Handle to the member.
-    pub member: Member,
+    pub(crate) member: Member,
     /// The runtime of the member's process. Its tasks are dropped when the process dies.
-    pub process: Handle,
+    pub(crate) process: Handle,
     /// Tracker of in-flight calls.
-    pub calls: InFlightCalls,
+    pub(crate) calls: InFlightCalls,
     /// The member's API layer.
-    pub edge: ApiService<Member>,
+    pub(crate) edge: ApiService<B>,
 }
 
 /// The running members, by machine. Clones share their state.
 #[derive(Clone, Default)]
 pub struct Directory {
-    entries: Arc<Mutex<BTreeMap<usize, (u64, Entry)>>>,
+    entries: Arc<Mutex<BTreeMap<usize, (u64, ServingMember)>>>,
 }
 
 impl Directory {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, (u64, Entry)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, (u64, ServingMember)>> {
         self.entries
             .lock()
             .expect("nobody panics while holding the directory")
@@ -46,12 +49,15 @@ impl Directory {
         if entries.get(&index).is_some_and(|(known, _)| *known == life) {
             return;
         }
-        let entry = host.member().zip(host.runtime()).map(|(member, process)| Entry {
-            edge: serve::edge(&member),
-            member,
-            process,
-            calls: host.calls(),
-        });
+        let entry = host
+            .member()
+            .zip(host.runtime())
+            .map(|(member, process)| ServingMember {
+                edge: serve::api_service(MemberBackend(member.clone())),
+                member,
+                process,
+                calls: host.calls(),
+            });
         match entry {
             Some(entry) => entries.insert(index, (life, entry)),
             None => entries.remove(&index),
@@ -59,7 +65,7 @@ impl Directory {
     }
 
     /// Returns the member running on a machine, if any.
-    pub fn get(&self, index: usize) -> Option<Entry> {
+    pub(crate) fn find(&self, index: usize) -> Option<ServingMember> {
         self.lock().get(&index).map(|(_, entry)| entry.clone())
     }
 

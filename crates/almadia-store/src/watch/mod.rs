@@ -16,6 +16,7 @@ mod inbox;
 mod key_range;
 mod notifier;
 mod parking;
+mod planted;
 mod ranges;
 mod registry;
 mod retention;

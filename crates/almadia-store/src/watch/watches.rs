@@ -6,6 +6,7 @@ use super::event::{Event, EventBatch, Events, drop_compacted_previous, load_prev
 use super::history::{self, LOADED_BYTES_MAX, WatchFilter, WatchSelector};
 use super::inbox::{ALL_TOLD, DequeueResult, Inbox, QueuedNotification};
 use super::key_range::KeyRange;
+use super::planted;
 use super::registry::LiveWatcher;
 use crate::record::{Record, end_of};
 use almadia_command::Revision;
@@ -188,6 +189,7 @@ impl Watches {
             next: watch
                 .from
                 .filter(|from| *from <= now || !Mutant::WatchFuture.is_planted())
+                .map(|from| Revision(from.0 + i64::from(Mutant::WatchSkipsStart.is_planted())))
                 .unwrap_or(Revision(now.0 + 1))
                 .max(Revision(1)),
             state: WatcherState::New,
@@ -382,6 +384,17 @@ impl Watches {
             let twice = EventBatch::new(once.clone().chain(once).cloned().collect());
             return self.deliver(number, twice, last);
         }
+        if Mutant::WatchSplitsRevision.is_planted()
+            && let [first, second] = &event_batch.events[..]
+            && is_wanted(&first)
+            && !has_stub(first)
+        {
+            watcher.next = from;
+            let [first, second] = [first, second].map(|event| EventBatch::new(vec![event.clone()]));
+            self.queue
+                .push_front(QueuedNotification::Batch(number, second, from));
+            return self.deliver(number, first, last);
+        }
         if event_batch
             .events
             .iter()
@@ -421,7 +434,7 @@ impl Watches {
         if event_batch.memory_bytes() <= WHOLE_BYTES_MAX {
             return Some(Delivery::Whole(WatchNotification::Events {
                 slot: WatchSlot(number),
-                events: Events(event_batch),
+                events: Events(planted::distort(event_batch)),
                 revision,
             }));
         }
@@ -454,6 +467,9 @@ impl Watches {
         let watcher = self.watchers.get_mut(&number)?;
         self.slowest[1] = self.slowest[1].min(watcher.next);
         if watcher.next < view.compacted() {
+            if Mutant::WatchCompactedAtHead.is_planted() {
+                return Some(self.end(number, view.revision()));
+            }
             return Some(self.end(number, view.compacted()));
         }
         let first = watcher.next;

@@ -245,6 +245,7 @@ fn has_failed(call: &Call) -> bool {
     writes
         && match &call.outcome {
             Outcome::Unknown => true,
+            // A client sees only the message: a low priority and a full disk have the same status code.
             Outcome::Refused(Refusal::Other(text)) => !text.contains("exceeded for prefix"),
             _ => false,
         }

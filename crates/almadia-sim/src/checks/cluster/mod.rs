@@ -24,6 +24,7 @@ mod survivor;
 
 pub use state::Reference;
 
+use crate::checks::Check;
 use crate::clients::recorder::RunRecording;
 use crate::trace::Trace;
 use crate::waivers::{Waiver, WaiverTimes};
@@ -175,7 +176,7 @@ impl Observer {
                 "m{}: two clusters, another one is {}",
                 observation.host, observation.cluster
             );
-            self.fail("identity", now_ms, text);
+            self.fail(Check::Identity, now_ms, text);
         }
         is_it
     }
@@ -197,7 +198,7 @@ impl Observer {
         self.replicated.look(world);
         for observation in &observations {
             let result = leader_lease::check(world, observation, self.leaders.newest_term());
-            self.note("leader lease", now_ms, observation.host, result);
+            self.note(Check::LeaderLease, now_ms, observation.host, result);
             self.look_at_state(observation, now_ms, &world.trace);
             self.survivors.look(
                 observation,
@@ -217,23 +218,26 @@ impl Observer {
             .progress
             .look(world, revision, self.memberships.voters(), own, &mut self.waivers);
         if let Err(text) = result {
-            self.fail("available", now_ms, text);
+            self.fail(Check::Available, now_ms, text);
         }
         if let Err(text) = progress {
-            self.fail("progress", now_ms, text);
+            self.fail(Check::Progress, now_ms, text);
         }
         let machine_of = |id| Some(self.identities.volumes.get(&id)?.0);
-        if let Err(text) = self.failover.look(world, self.memberships.voters(), machine_of) {
-            self.fail("failover", now_ms, text);
+        if let Err(text) = self
+            .failover
+            .look(world, self.memberships.voters(), machine_of, &mut self.waivers)
+        {
+            self.fail(Check::Failover, now_ms, text);
         }
         if let Err(text) = self.bounds.look(world, &mut self.waivers) {
-            self.fail("bounded", now_ms, text);
+            self.fail(Check::Bounded, now_ms, text);
         }
         if world.features.has_stress
             && !self.progress.has_ended
             && let Err(text) = self.renewed_lease.check(&self.reference.view())
         {
-            self.fail("renewed lease", now_ms, text);
+            self.fail(Check::RenewedLease, now_ms, text);
         }
         if let Some(text) = self.memberships.news() {
             world.trace.tell(now_ms, format!("there belong: {text}"));
@@ -243,6 +247,7 @@ impl Observer {
     fn look_at_time_and_version(&mut self, world: &World, observations: &[Observation]) {
         let now_ms = world.now_ms();
         if world.hosts.iter().any(|host| host.has_leapt(now_ms)) {
+            self.waivers.waive(Waiver::ClockJump, STEP_MS);
             self.log_time.excuse(now_ms);
         }
         if self.log_time.is_excused() {
@@ -265,11 +270,11 @@ impl Observer {
         let holder =
             (world.hosts.iter()).find(|host| host.holds_version() && host.member_id().is_some_and(votes));
         if let Err(text) = self.log_time.check(view.time_ms(), voters, now_ms) {
-            self.fail("log time", now_ms, text);
+            self.fail(Check::LogTime, now_ms, text);
         }
         if let Some(host) = holder.filter(|_| view.cluster_version() > ClusterVersion::INITIAL) {
             let text = format!("it was raised although m{} holds it back", host.index);
-            self.fail("cluster version", now_ms, text);
+            self.fail(Check::ClusterVersion, now_ms, text);
         }
     }
 
@@ -288,13 +293,13 @@ impl Observer {
         self.progress.probe.take()
     }
 
-    fn fail(&mut self, check: &'static str, at_ms: u64, text: String) {
+    fn fail(&mut self, check: Check, at_ms: u64, text: String) {
         if self.failures.len() < FAILURES_MAX {
-            self.failures.push(Failure { check, at_ms, text });
+            self.failures.push(check.failure(at_ms, text));
         }
     }
 
-    fn note<T>(&mut self, check: &'static str, at_ms: u64, host: usize, result: Result<T, String>) {
+    fn note<T>(&mut self, check: Check, at_ms: u64, host: usize, result: Result<T, String>) {
         self.asked += 1;
         if let Err(text) = result {
             self.fail(check, at_ms, format!("m{host}: {text}"));
@@ -310,7 +315,7 @@ impl Observer {
                 ..ObservationHistory::default()
             };
             let result = self.identities.check(observation);
-            self.note("identity", now_ms, host, result);
+            self.note(Check::Identity, now_ms, host, result);
         }
         let result = self.slots.follow(&mut seen.log, &observation.wal);
         if let Ok(truncated) = &result
@@ -321,7 +326,7 @@ impl Observer {
                 trace.tell(now_ms, format!("m{host} {text}"));
             }
         }
-        self.note("log matching", now_ms, host, result);
+        self.note(Check::LogMatching, now_ms, host, result);
         let result = self.committed.check(
             &mut seen.committed,
             observation,
@@ -329,15 +334,15 @@ impl Observer {
             &self.slots,
             &mut self.waivers,
         );
-        self.note("commit", now_ms, host, result);
+        self.note(Check::Commit, now_ms, host, result);
         let result = self.replicated.check(observation, &seen.log, &self.committed);
-        self.note("replicated", now_ms, host, result);
+        self.note(Check::Replicated, now_ms, host, result);
         seen.log.forget_purged(&observation.wal);
         if observation.standing != seen.standing {
             tell_standing(observation, &seen.standing, now_ms, trace, self.committed.len());
             seen.standing = observation.standing;
             let result = self.leaders.check(observation, &seen.log, &self.committed);
-            self.note("election safety", now_ms, host, result);
+            self.note(Check::ElectionSafety, now_ms, host, result);
         }
         if observation.is_log_settled {
             let result = self.votes.check(observation);
@@ -348,7 +353,7 @@ impl Observer {
                 };
                 trace.tell(now_ms, format!("m{host} votes for {whom} in term {term}"));
             }
-            self.note("vote", now_ms, host, result);
+            self.note(Check::Vote, now_ms, host, result);
         }
         self.seen.insert(host, seen);
     }
@@ -356,12 +361,12 @@ impl Observer {
     fn look_at_state(&mut self, observation: &Observation, now_ms: u64, trace: &Trace) {
         let (reference, committed, slots) = (&mut self.reference, &self.committed, &self.slots);
         let result = almadia_command::planted::without_bugs(|| reference.catch_up(committed, slots));
-        self.note("state machine", now_ms, observation.host, result);
+        self.note(Check::StateMachine, now_ms, observation.host, result);
         let result = self.memberships.follow(self.reference.membership_entries());
-        self.note("membership", now_ms, observation.host, result);
+        self.note(Check::Membership, now_ms, observation.host, result);
         for dead in self.memberships.replaced() {
             let result = self.reachable.is_dead(dead, now_ms);
-            self.note("replaced", now_ms, observation.host, result);
+            self.note(Check::Replaced, now_ms, observation.host, result);
         }
         let host = observation.host;
         let Some(seen) = self.seen.get_mut(&host) else {
@@ -384,19 +389,19 @@ impl Observer {
             .events
             .check(observation.view.journal(), &mut seen.journal_event);
         if let Err(text) = journal {
-            self.fail("journal", now_ms, format!("m{host}: {text}"));
+            self.fail(Check::Journal, now_ms, format!("m{host}: {text}"));
         }
         if went_back {
             let text = format!("m{host}: from {before:?} back to {:?}", (applied, revision));
-            self.fail("applied goes on", now_ms, text);
+            self.fail(Check::AppliedGoesOn, now_ms, text);
         }
         if is_new {
             let result = self.reference.check(observation);
-            self.note("state machine", now_ms, host, result);
+            self.note(Check::StateMachine, now_ms, host, result);
         }
         if is_first {
             let result = self.reference.check_whole(&observation.view);
-            self.note("whole state", now_ms, host, result);
+            self.note(Check::WholeState, now_ms, host, result);
         }
     }
 
@@ -405,9 +410,9 @@ impl Observer {
         for host in &world.hosts {
             if let Some(member) = host.member() {
                 let result = self.reference.check_whole(&member.view());
-                self.note("whole state", world.now_ms(), host.index, result);
+                self.note(Check::WholeState, world.now_ms(), host.index, result);
                 let result = self.events.check(member.view().journal(), &mut 0);
-                self.note("journal", world.now_ms(), host.index, result);
+                self.note(Check::Journal, world.now_ms(), host.index, result);
             }
         }
     }
@@ -474,7 +479,7 @@ impl Observer {
             let result = view.and_then(|view| self.events.check(view.journal(), &mut 0));
             self.asked += 1;
             if let Err(text) = result {
-                self.fail("backup", now_ms, text);
+                self.fail(Check::Backup, now_ms, text);
             }
         }
     }
@@ -483,20 +488,20 @@ impl Observer {
     pub fn finish(&mut self, recorded: &RunRecording, now_ms: u64) {
         let result = acknowledged::check(recorded, &self.committed, &self.slots, &self.reference);
         if let Err(text) = result {
-            self.fail("acknowledged", now_ms, text);
+            self.fail(Check::Acknowledged, now_ms, text);
         }
         if let Err(text) = acknowledged::once(recorded, &self.committed, &self.slots) {
-            self.fail("exactly once", now_ms, text);
+            self.fail(Check::ExactlyOnce, now_ms, text);
         }
         if let Err(text) = self.log_time.finish(&recorded.acknowledged, &self.reference) {
-            self.fail("log time", now_ms, text);
+            self.fail(Check::LogTime, now_ms, text);
         }
         self.check_backups(&recorded.backups, now_ms);
         if let Err(text) = self.survivors.check(&self.committed, &self.reference) {
-            self.fail("survivor", now_ms, text);
+            self.fail(Check::Survivor, now_ms, text);
         }
         if let Err(text) = self.availability.finish(&recorded.history.calls, now_ms) {
-            self.fail("available", now_ms, text);
+            self.fail(Check::Available, now_ms, text);
         }
     }
 

@@ -64,6 +64,8 @@ struct CommitStall {
     delays: MaxLatencies,
     /// Time allowed for the largest snapshot transfer. It is not cumulative, so endless retries miss the deadline.
     snapshot_ms: u64,
+    /// Time spent waiting for costly entries, which does not count towards the deadline.
+    costly_ms: u64,
 }
 
 /// A period in which all voters are running with equal latencies.
@@ -135,12 +137,10 @@ impl ProgressChecker {
             self.steady = None;
         }
         self.check_hung_leader(world, &majority, delays, waivers)?;
-        if world
-            .hosts
-            .iter()
-            .any(|host| host.member().is_some() && host.load.state().is_busy)
+        if let Some(wait) = &mut self.wait
+            && awaits_costly_entry(world, &majority, voters)
         {
-            self.wait = None;
+            wait.costly_ms += LOOK_MS;
             waivers.waive(Waiver::CostlyEntry, LOOK_MS);
         }
         let snapshot_ms = snapshot_ms(world, &majority, voters);
@@ -209,12 +209,13 @@ impl ProgressChecker {
             majority,
             delays,
             snapshot_ms,
+            costly_ms: 0,
         }));
         wait.delays = wait.delays.max(delays);
         wait.snapshot_ms = wait.snapshot_ms.max(snapshot_ms);
         let waited_ms = now_ms - wait.since_ms;
         let machines: Vec<usize> = wait.majority.iter().map(|voter| voter.machine).collect();
-        if waited_ms > wait.delays.bound_ms() + wait.snapshot_ms {
+        if waited_ms > wait.delays.bound_ms() + wait.snapshot_ms + wait.costly_ms {
             return Err(format!(
                 "machines {machines:?} are a working majority with {:?}, and committed no write since {} ms",
                 wait.delays, wait.since_ms
@@ -263,6 +264,23 @@ impl ProgressChecker {
         }
         Ok(())
     }
+}
+
+/// Returns whether a leader, or a voter without which the others are no majority, is applying a costly entry.
+fn awaits_costly_entry(world: &World, majority: &[Voter], voters: &Voters) -> bool {
+    let is_busy = |host: &Host| host.load.state().is_busy;
+    let leads = |host: &Host| {
+        host.member()
+            .is_some_and(|member| member.standing().borrow().leading)
+    };
+    let idle = majority
+        .iter()
+        .filter(|voter| !is_busy(&world.hosts[voter.machine]));
+    !is_majority(&idle.map(|voter| voter.id).collect(), voters)
+        || world
+            .hosts
+            .iter()
+            .any(|host| host.is_awake(world.now_ms()) && is_busy(host) && leads(host))
 }
 
 /// Returns the disk time allowed for the snapshot frames that a voter has received so far. It is zero on fast disks, or
