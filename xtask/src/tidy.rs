@@ -3,12 +3,14 @@
 //! Each check is a function from a [`Checkout`] to [`Problem`]s, in a file of its own, with tests that show that it finds problems. It only
 //! reads files.
 
+mod adapters;
 mod bans;
 mod checkout;
 mod crate_layers;
 mod documents;
 mod module_layers;
 mod names;
+mod outline;
 mod packages;
 mod prose;
 mod references;
@@ -49,6 +51,7 @@ impl fmt::Display for Problem {
 type Check = fn(&Checkout) -> Vec<Problem>;
 
 const CHECKS: &[Check] = &[
+    adapters::check,
     crate_layers::check,
     bans::check,
     documents::check,

@@ -34,7 +34,7 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
     let mut problems = Vec::new();
     for file in checkout
         .rust()
-        .filter(|file| !file.path.ends_with("/released.rs"))
+        .filter(|file| !file.path.ends_with("/released.rs") && !file.path.contains("/released/"))
     {
         let code = without_comments_and_literals(&file.text);
         for (keyword, at, name) in declared(&code) {

@@ -102,7 +102,7 @@ pub fn check_docs(checkout: &Checkout) -> Vec<Problem> {
 }
 
 /// Whether a file contains only tests and their helpers: nothing there is public.
-fn is_test(path: &str) -> bool {
+pub fn is_test(path: &str) -> bool {
     path.split('/')
         .any(|part| part == "tests" || part == "tests.rs" || part.ends_with("_tests.rs"))
 }
