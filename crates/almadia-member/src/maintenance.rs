@@ -18,8 +18,8 @@ use almadia_command::{LogIndex, MemberId, Revision};
 use almadia_consensus::{BackgroundJob, Consensus, ConsensusStopped, PeerNetwork, StorageHandle};
 use almadia_disk::Disk;
 use almadia_metrics::{Gauge, metrics};
-use almadia_store::View;
 use almadia_store::disk::{DiskStore, ScrubResult};
+use almadia_store::{View, WatchHub};
 use almadia_wal::{Wal, WalError};
 use retention::LogRetention;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -125,6 +125,8 @@ pub struct Maintenance {
     pub sizes: Arc<SizeMetrics>,
     /// The proposal waiters, from which cancelled callers are removed periodically.
     pub waiters: Arc<ProposalWaiters>,
+    /// The watch hub, which gets the time from this task.
+    pub(crate) watches: WatchHub,
 }
 
 impl Maintenance {

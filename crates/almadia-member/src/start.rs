@@ -28,7 +28,7 @@ use almadia_consensus::{
     StorageHandle,
 };
 use almadia_disk::Disk;
-use almadia_store::Store;
+use almadia_store::{Store, WatchHub};
 use almadia_wal::Wal;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -145,14 +145,15 @@ struct HealthSignals {
 fn start_maintenance(
     own: MemberId,
     runtime: &Handle,
-    (keeper, wal, disk, limits, gate, checkpoint_bytes): (
+    (keeper, wal, watches, disk, limits, checkpoint_bytes): (
         &StorageHandle,
         &Wal,
+        &WatchHub,
         Arc<dyn Disk>,
         Limits,
-        Arc<WriteGate>,
         u64,
     ),
+    gate: Arc<WriteGate>,
     network: Arc<dyn PeerNetwork>,
     leading: &LeaderServices,
     updates: &AppliedUpdates,
@@ -190,6 +191,7 @@ fn start_maintenance(
         checkpoint_bytes,
         sizes: health.sizes.clone(),
         waiters: updates.waiters.clone(),
+        watches: watches.clone(),
     };
     runtime.spawn(maintenance.run());
     health
@@ -244,8 +246,9 @@ impl Member {
         let forward = client::start_for_requests(own, consensus.clone(), network.clone());
         let leading = LeaderServices::start(&timing, &consensus, &forward, &proposals, &updates);
         let gate = proposals.admission().gate().clone();
-        let resources = (&keeper, &wal, parts.disk, parts.limits, gate, checkpoint_bytes);
-        let health = start_maintenance(own, &runtime, resources, network.clone(), &leading, &updates);
+        let (disk, limits) = (parts.disk, parts.limits);
+        let storage = (&keeper, &wal, &watches, disk, limits, checkpoint_bytes);
+        let health = start_maintenance(own, &runtime, storage, gate, network.clone(), &leading, &updates);
         let info = PublishedInfo {
             name: parts.name,
             client_urls: parts.client_urls,

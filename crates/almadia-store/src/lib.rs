@@ -34,6 +34,7 @@ mod restore;
 mod retention;
 mod revision_log;
 mod sequence;
+mod steps;
 mod store;
 mod table;
 mod timeline;
@@ -69,6 +70,12 @@ pub use usage::{SpaceConsumers, Usage, UsageQuery, UsageReport};
 pub use view::{Sizes, View};
 pub use view_age::ViewAges;
 pub use watch::WatchHub;
+
+/// For Almadia's own crates; may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::watch::grace::advance_watch_clock;
+}
 
 #[doc(hidden)]
 pub use released::*;

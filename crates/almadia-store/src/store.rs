@@ -112,6 +112,7 @@ impl Store {
             ..other.state
         };
         self.compaction = CompactionState::default();
+        self.publisher.end_grace();
         self.state.watched = self.publisher.held();
         self.publish()
     }
@@ -215,11 +216,8 @@ impl Store {
         } else {
             ResponseMode::No
         };
-        let mut uncompacted = None;
-        if matches!(command.kind, Some(Kind::Compact(_))) {
-            self.publisher.before_compaction(&self.state);
-            uncompacted = self.state.retains_history().then(|| Box::new(self.state.clone()));
-        }
+        let is_compaction = matches!(command.kind, Some(Kind::Compact(_)));
+        let uncompacted = is_compaction.then(|| Arc::new(self.state.clone()));
         let applied = self.state.applied;
         self.note_applied(index, term);
         let (before, compacted_before) = (self.state.revision, self.state.compacted);
@@ -229,8 +227,11 @@ impl Store {
             Some(control) => cluster::apply(state, command.actor.as_ref(), control, provenance),
             None => apply::apply_command(state, term, command, provenance, heard),
         };
-        if let Some(view) = uncompacted {
-            view.pin_before_compaction(self.state.compacted);
+        if let Some(view) = uncompacted.filter(|_| self.state.compacted > compacted_before) {
+            self.publisher.compacted(&view, self.state.compacted);
+            if view.retains_history() {
+                Arc::unwrap_or_clone(view).pin_before_compaction(self.state.compacted);
+            }
         }
         let revision = self.state.revision;
         assert!(

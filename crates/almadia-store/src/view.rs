@@ -3,6 +3,7 @@
 use crate::alarm::AlarmTable;
 use crate::auth::AuthTable;
 use crate::bounds::KeyBounds;
+use crate::changes::ChangeLists;
 use crate::cluster::ClusterTable;
 use crate::compaction::{self, SweptRevisions};
 use crate::disk::{DiskFootprint, RetainedHistory};
@@ -58,6 +59,8 @@ pub struct View {
     /// Access to evicted records, or `None` if eviction is disabled.
     pub(crate) paged: Option<EvictedRecords>,
     pub(crate) pinned: PinnedRecords,
+    /// Shared by the store and all its views.
+    pub(crate) change_lists: Arc<ChangeLists>,
     pub(crate) sizes: Sizes,
     pub(crate) footprint: DiskFootprint,
     pub(crate) leases: LeaseTable,
@@ -114,6 +117,7 @@ impl View {
             last_dropped: Position::default(),
             paged: None,
             pinned: PinnedRecords::default(),
+            change_lists: Arc::default(),
             sizes: Sizes::default(),
             footprint: DiskFootprint::default(),
             leases: LeaseTable::default(),

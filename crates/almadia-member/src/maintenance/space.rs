@@ -4,6 +4,7 @@ use super::{FAST_CHECK_INTERVAL, Maintenance, SharedFiles, TICK};
 use crate::gate::{DiskPlan, SpaceDemand, Volumes, WriteAccess};
 use almadia_command::planted::Mutant;
 use almadia_disk::DiskError;
+use almadia_store::internal::advance_watch_clock;
 use almadia_store::{View, ViewAges};
 use std::mem::replace;
 use std::time::Duration;
@@ -31,6 +32,7 @@ impl Maintenance {
             let (view, mut next) = (self.consensus.view(), self.gate.state());
             let view_age = views.sample(&view, started_at.elapsed());
             self.sizes.oldest_view_age_s.set(view_age.as_secs());
+            advance_watch_clock(&self.watches, started_at.elapsed());
             let has_margin = self
                 .limits
                 .check(&mut next, view.sizes().live_bytes, self.index_usage(&view));

@@ -97,6 +97,29 @@ async fn watch_delivers_events_exactly_once_across_leader_change() {
     }
 }
 
+/// The writes overflow the stream's inbox.
+#[tokio::test(start_paused = true)]
+async fn compaction_cancels_only_a_watcher_that_does_not_read() {
+    let world = TestCluster::new(1);
+    world.start_all().await;
+    let member = world.member(world.leader().await);
+    let [mut reading, mut idle] = [(); 2].map(|()| RecordingWatcher::on(&member));
+    let first = write(&member, 1).await;
+    reading.read_to(first).await;
+    idle.read_to(first).await;
+    let revision = write(&member, 1100).await;
+    let compact = Kind::Compact(Compact {
+        revision,
+        physical: false,
+    });
+    member.propose(compact.into()).await.unwrap();
+    reading.read_to(revision).await;
+    reading.has_all(revision);
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    idle.read_to(revision).await;
+    assert_eq!(idle.compacted, Some(revision));
+}
+
 /// Purges the log past `index`. Entries that replication is reading may briefly delay the purge.
 async fn purge_beyond(member: &Member, index: LogIndex) {
     let purging = async {

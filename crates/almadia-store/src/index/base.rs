@@ -1,5 +1,6 @@
 //! Holds the keys of a leaf with their versions, except the few newest puts.
 
+use super::changed::FirstChanges;
 use super::history_chain::HistoryChain;
 use super::leaf::below;
 use super::rows::PackedRows;
@@ -7,6 +8,7 @@ use super::sweep::{SweepFlags, SweepOptions, SweepStats};
 use super::version::{Version, VersionMetadata};
 use crate::record::{Position, Record, end_of};
 use std::hint::black_box;
+use std::ops::Range;
 
 /// Fixed memory overhead of a key's history.
 const HISTORY_BYTES: usize = 88;
@@ -44,6 +46,23 @@ impl LeafBase {
         match self.inline_version(slot) {
             Some(older) => (older.position() < end).then_some(Version::Evicted(older)),
             None => self.older.get(slot)?.before(end),
+        }
+    }
+
+    /// Adds the versions of the keys at `slots`.
+    pub(super) fn find_changes(&self, slots: Range<usize>, found: &mut FirstChanges) {
+        for (row, slot) in self.rows.iter().skip(slots.start).zip(slots) {
+            let newest =
+                (self.newest.get(slot)).map_or_else(|| Version::Evicted(row.metadata()), Version::Resident);
+            found.add(newest);
+            if newest.position() <= found.start() {
+                continue;
+            }
+            if let Some(older) = self.inline_version(slot) {
+                found.add(Version::Evicted(older));
+            } else if let Some(older) = self.older.get(slot) {
+                older.find_changes(found);
+            }
         }
     }
 

@@ -92,6 +92,24 @@ impl KeyHistory {
         earlier.last().map(Version::Evicted)
     }
 
+    /// Iterates over the versions at or after `start`, oldest first.
+    pub(super) fn since(&self, start: Position) -> impl Iterator<Item = Version<'_>> {
+        let full = self.full.as_ref().map_or(&[][..], |full| full);
+        let first = full.partition_point(|chunk| chunk.begins_before(start));
+        let chunks = full[first.saturating_sub(1)..].iter().chain(&self.open);
+        let (few, many) = match &self.resident {
+            ResidentRecords::Few(records) => (&records[..], None),
+            ResidentRecords::Many(sequence) => {
+                let first = sequence.partition_point(|record| record.position() < start);
+                (&[][..], Some(sequence.iter_from(first)))
+            }
+        };
+        let resident = few.iter().chain(many.into_iter().flatten());
+        (chunks.flat_map(MetadataChunk::iter).map(Version::Evicted))
+            .chain(resident.map(Version::Resident))
+            .skip_while(move |version| version.position() < start)
+    }
+
     pub(super) fn has_version_before(&self, end: Position) -> bool {
         self.first_position().is_some_and(|first| first < end)
     }

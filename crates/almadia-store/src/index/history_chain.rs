@@ -4,6 +4,7 @@
 //! each of its records. An overwrite instead links its record in front of the history. The links are merged into the
 //! history when there are many, and by the next sweep.
 
+use super::changed::FirstChanges;
 use super::history::KeyHistory;
 use super::version::Version;
 use crate::record::{Position, Record};
@@ -67,6 +68,15 @@ impl HistoryChain {
             }
             ArcUnionBorrow::First(link) => link.get().older.as_ref()?.before(end),
             ArcUnionBorrow::Second(history) => history.get().before(end),
+        }
+    }
+
+    pub(super) fn find_changes(&self, found: &mut FirstChanges) {
+        for record in self.records() {
+            found.add(Version::Resident(record));
+        }
+        if let Some(history) = self.end().history() {
+            history.since(found.start()).all(|version| found.add(version));
         }
     }
 

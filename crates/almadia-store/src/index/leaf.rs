@@ -6,6 +6,7 @@
 //! until the key is written again.
 
 use super::base::LeafBase;
+use super::changed::{FirstChanges, LastChanges};
 use super::node::Prefetch;
 use super::rows::PackedRows;
 use super::slots::InlineVec;
@@ -16,6 +17,7 @@ use super::{EntryRef, KeyCounts, PendingTombstone, UsageChange};
 use crate::record::{Position, Record};
 use crate::usage::Usage;
 use std::hint::black_box;
+use std::ops::Range;
 use triomphe::Arc;
 
 /// Maximum number of keys in a leaf.
@@ -50,6 +52,7 @@ pub(super) struct Leaf {
     /// See [`Usage`]. The key count is derived from `live`.
     live_bytes: u64,
     history_bytes: u64,
+    last_changes: LastChanges,
 }
 
 impl Prefetch for Leaf {
@@ -72,6 +75,7 @@ impl Leaf {
             holds: SweepFlags::default(),
             live_bytes: 0,
             history_bytes: 0,
+            last_changes: LastChanges::default(),
         }
     }
 
@@ -82,6 +86,10 @@ impl Leaf {
 
     pub(super) fn holds(&self) -> SweepFlags {
         self.holds
+    }
+
+    pub(super) fn last_changes(&self) -> LastChanges {
+        self.last_changes
     }
 
     pub(super) fn rows(&self) -> &PackedRows {
@@ -188,6 +196,17 @@ impl Leaf {
             .or_else(|| self.base.before(slot, end))
     }
 
+    /// Adds the versions of the keys at `slots`.
+    pub(super) fn find_changes(&self, slots: Range<usize>, found: &mut FirstChanges) {
+        for (_, position) in self.tombstones.iter().filter(|(slot, _)| slots.contains(slot)) {
+            found.add_tombstone(position);
+        }
+        for record in slots.clone().flat_map(|slot| self.fresh_of(slot)) {
+            found.add(Version::Resident(record));
+        }
+        self.base.find_changes(slots, found);
+    }
+
     /// The fresh versions of a key, newest first.
     fn fresh_of(&self, slot: usize) -> impl Iterator<Item = &Record> {
         let mut places = self.places_of(slot);
@@ -223,6 +242,7 @@ impl Leaf {
     /// Adds a version that supersedes the key's newest one. Returns the memory of the records that it has added.
     pub(super) fn supersede(&mut self, slot: usize, record: &Record, change: &UsageChange) -> u64 {
         let was_live = self.is_live(slot);
+        self.last_changes.note(record);
         self.account(change);
         self.set_live(slot, !record.is_tombstone());
         self.holds = SweepFlags::ALL;
@@ -273,6 +293,7 @@ impl Leaf {
     }
 
     pub(super) fn insert(&mut self, slot: usize, record: Record, change: &UsageChange) {
+        self.last_changes.note(&record);
         self.account(change);
         self.holds = self.holds | SweepFlags::VALUES | SweepFlags::ALL.when(record.is_tombstone());
         let low = self.live & below(slot);
@@ -321,6 +342,7 @@ impl Leaf {
         let right = self.renew().split_off(slot);
         let mut right = Self {
             holds: self.holds,
+            last_changes: self.last_changes,
             base: Arc::new(right),
             live: self.live >> slot,
             tombstones: self.tombstones.split_off(slot),
@@ -340,6 +362,7 @@ impl Leaf {
         self.live |= right.live << self.len();
         self.tombstones.append(self.len(), &right.tombstones);
         self.holds = self.holds | right.holds;
+        self.last_changes.merge(right.last_changes);
         self.live_bytes += right.live_bytes;
         self.history_bytes += right.history_bytes;
         self.renew().append(right.renew());

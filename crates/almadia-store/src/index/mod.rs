@@ -9,6 +9,7 @@
 //! Which version a reader may see is decided only in [`EntryRef::version_at`].
 
 mod base;
+mod changed;
 mod cursor;
 mod entry;
 mod history;
@@ -37,6 +38,7 @@ use std::borrow::Cow;
 use std::ops::{Add, AddAssign, Sub};
 use triomphe::Arc;
 
+pub(crate) use changed::{ChangeKinds, FirstChanges};
 pub(crate) use cursor::{ForwardIter, ReverseIter};
 pub(crate) use entry::EntryRef;
 pub(crate) use key_set::KeySet;

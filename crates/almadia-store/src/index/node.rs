@@ -1,5 +1,6 @@
 //! Defines the B+tree nodes and the operations on inner nodes.
 
+use super::changed::LastChanges;
 use super::leaf::Leaf;
 use super::separators::Separators;
 use super::slots::InlineVec;
@@ -31,6 +32,7 @@ pub(super) struct InnerNode {
     holds: [SweepFlags; INNER_MAX],
     /// The keys between adjacent children, shared between copies of the node.
     separators: Arc<Separators>,
+    pub(super) last_changes: LastChanges,
 }
 
 impl Node {
@@ -72,6 +74,13 @@ impl Node {
         }
     }
 
+    pub(super) fn last_changes(&self) -> LastChanges {
+        match self {
+            Self::Leaf(leaf) => leaf.last_changes(),
+            Self::Inner(inner) => inner.last_changes,
+        }
+    }
+
     /// Returns the number of keys in a leaf, or of children in an inner node.
     pub(super) fn len(&self) -> usize {
         match self {
@@ -105,6 +114,7 @@ impl InnerNode {
             bytes: [(0, 0); INNER_MAX],
             holds: [SweepFlags::default(); INNER_MAX],
             separators: Arc::default(),
+            last_changes: LastChanges::default(),
         };
         inner.children.push(child);
         inner.recount(0);
@@ -172,6 +182,7 @@ impl InnerNode {
     pub(super) fn recount(&mut self, at: usize) {
         self.counts[at] = self.child(at).counts();
         self.holds[at] = self.child(at).holds();
+        self.last_changes.merge(self.child(at).last_changes());
         let usage = self.child(at).usage();
         self.bytes[at] = (usage.live_bytes, usage.history_bytes);
     }
@@ -241,6 +252,7 @@ impl InnerNode {
                 bytes,
                 holds,
                 separators: Arc::new(separators),
+                last_changes: self.last_changes,
             },
         )
     }
@@ -250,6 +262,7 @@ impl InnerNode {
         self.counts[len..len + right.len()].copy_from_slice(&right.counts[..right.len()]);
         self.bytes[len..len + right.len()].copy_from_slice(&right.bytes[..right.len()]);
         self.holds[len..len + right.len()].copy_from_slice(&right.holds[..right.len()]);
+        self.last_changes.merge(right.last_changes);
         self.children.append(right.children.clone());
         Arc::make_mut(&mut self.separators).append(separator, &right.separators);
     }

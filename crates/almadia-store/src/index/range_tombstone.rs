@@ -5,6 +5,7 @@ use super::leaf::Leaf;
 use crate::bounds::{KeyBounds, UpperBound};
 use crate::hash::HistoryHash;
 use crate::record::{Position, Record};
+use crate::steps;
 use almadia_command::Revision;
 use imbl::OrdMap;
 use std::fmt;
@@ -73,6 +74,14 @@ impl RangeTombstone {
         }
     }
 
+    /// Returns the first deleted key at or after `key`.
+    pub(crate) fn key_from(&self, key: &[u8]) -> Option<Vec<u8>> {
+        match self.find(key) {
+            Ok(_) => Some(key.to_vec()),
+            Err(rank) => self.keys(rank..self.len()).next(),
+        }
+    }
+
     pub(crate) fn keys(&self, ranks: Range<u64>) -> impl Iterator<Item = Vec<u8>> {
         (self.keys.keys_from(ranks.start)).take(ranks.end.saturating_sub(ranks.start) as usize)
     }
@@ -104,6 +113,7 @@ impl RangeTombstone {
     }
 
     fn find(&self, key: &[u8]) -> Result<u64, u64> {
+        steps::count();
         if key < self.first.key() {
             Err(0)
         } else if key > self.last_key() {

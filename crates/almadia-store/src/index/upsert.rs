@@ -79,6 +79,7 @@ fn upsert(
     let (done, split) = upsert(inner.child_mut(at), key, make);
     let Some((separator, right)) = split else {
         let counts = inner.counts_of(at) + entries_after(&done) - entries_before(&done);
+        inner.last_changes.note(&done.record);
         inner.note_change(at, counts, &done.change, done.holds);
         return (done, None);
     };

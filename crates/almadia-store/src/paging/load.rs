@@ -115,6 +115,41 @@ impl View {
         })
     }
 
+    /// Returns a function that reads the change at a position, which must exist and not be below the compacted
+    /// revision. Ascending positions read each block once.
+    pub(crate) fn change_reader<'a>(
+        &'a self,
+        fills_cache: bool,
+    ) -> impl FnMut(Position) -> Result<Cow<'a, Record>, Refusal> {
+        let (mut evicted, mut recent) = (self.paged.as_ref().zip(self.cursor()), None);
+        move |position| {
+            let record = match &mut evicted {
+                Some((paged, cursor)) if !self.holds_from(position.0) => {
+                    let cache = |record: &Record| {
+                        if fills_cache {
+                            paged.pager.cache(record);
+                        }
+                    };
+                    (paged
+                        .pager
+                        .cached(position)
+                        .or_else(|| cursor.find(position).inspect(cache)))
+                    .map(Cow::Owned)
+                }
+                _ => {
+                    // The records of a range tombstone are much cheaper to continue than to seek.
+                    let following = recent.take().filter(|(next, _)| *next == position);
+                    let records =
+                        following.map_or_else(|| self.recent_from(position), |(_, records)| records);
+                    recent.insert(((position.0, position.1 + 1), records)).1.next()
+                }
+            };
+            record
+                .filter(|record| record.position() == position)
+                .ok_or(Refusal::Corrupt)
+        }
+    }
+
     /// Iterates in order over all records after `revision`, including superseded versions and tombstones. The result is
     /// complete from the compacted revision onward. The caller must stop at the first error.
     pub fn changes_after(

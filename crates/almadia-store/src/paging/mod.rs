@@ -55,7 +55,7 @@ pub struct Memory {
     pub index_bytes: u64,
     /// Memory used by resident records.
     pub record_bytes: u64,
-    /// Memory used by the read cache for evicted records.
+    /// Memory used by the caches for evicted records and for the positions of changes.
     pub cache_bytes: u64,
 }
 
@@ -122,6 +122,11 @@ impl PagingBudget {
         self.blocks_read.load(Ordering::Relaxed)
     }
 
+    /// Whether the process has recently exceeded the budget.
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.withheld_bytes.load(Ordering::Relaxed) > 0
+    }
+
     pub(crate) fn is_eager(&self) -> bool {
         self.eager_bytes.is_some()
     }
@@ -176,7 +181,8 @@ impl View {
         Memory {
             index_bytes: self.index.bytes() + superseded * VERSION_BYTES + self.leases.memory_bytes(),
             record_bytes: self.index.record_bytes(),
-            cache_bytes: self.paged.as_ref().map_or(0, |paged| paged.pager.cache_bytes()),
+            cache_bytes: self.change_lists.bytes()
+                + self.paged.as_ref().map_or(0, |paged| paged.pager.cache_bytes()),
         }
     }
 

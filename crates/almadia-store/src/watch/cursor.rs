@@ -58,9 +58,9 @@ impl EventCursor {
         }
     }
 
-    /// Records that the cursor's first events are read from `view`.
-    pub(super) fn read_in(mut self, view: &View) -> Self {
-        self.compacted = Some(view.compacted());
+    /// Records that the cursor's first events have exactly the previous versions that outlast this compaction.
+    pub(super) fn compacted_at(mut self, compacted: Option<Revision>) -> Self {
+        self.compacted = compacted;
         self
     }
 
@@ -218,10 +218,15 @@ impl EventCursor {
         }
     }
 
-    /// Returns the current view, unless a compaction has affected the events at or after this position. Compaction
-    /// retains the changes at the compacted revision, but not their previous versions.
+    /// Returns a view in which the events at or after this position are as they were first read. Compaction retains the
+    /// changes at the compacted revision, but not their previous versions.
     fn view_from(&self, (revision, _): Position) -> Result<Arc<View>, Refusal> {
-        let view = self.hub.view();
+        let is_complete = !self.selection.filter.prev || self.compacted.is_some_and(|at| at < revision);
+        let view = if is_complete {
+            self.hub.view_with(revision)
+        } else {
+            self.hub.view()
+        };
         let compacted = view.compacted();
         let keeps_previous = !self.selection.filter.prev || self.compacted == Some(compacted);
         if compacted < revision || compacted == revision && keeps_previous {

@@ -94,6 +94,11 @@ impl Event {
         }
     }
 
+    /// Whether the key had a previous version that the event does not have.
+    pub(super) fn lacks_previous(&self) -> bool {
+        self.prev.is_none() && !is_creation(&self.record)
+    }
+
     /// Returns the number of bytes that must be read from disk to load the previous version.
     pub(super) fn evicted_bytes(&self) -> u64 {
         let stub = self.prev.as_ref().filter(|prev| prev.is_stub());
@@ -101,11 +106,14 @@ impl Event {
     }
 }
 
+fn is_creation(record: &Record) -> bool {
+    !record.is_tombstone() && record.version() == 1
+}
+
 /// Returns the previous version or its stub, or `None` if it is compacted or `record` created the key.
 pub(super) fn previous(view: &View, record: &Record) -> Option<Record> {
     let before = Revision(record.mod_revision().0 - 1);
-    let is_creation = !record.is_tombstone() && record.version() == 1;
-    if is_creation || before < view.compacted {
+    if is_creation(record) || before < view.compacted {
         return None;
     }
     view.index

@@ -4,21 +4,23 @@
 
 use super::event::{Event, previous};
 use super::key_range::KeyRange;
+use crate::changes::ChangeSelection;
+use crate::index::ChangeKinds;
 use crate::outcome::Refusal;
 use crate::record::{Position, Record, end_of};
 use crate::view::View;
 use almadia_command::Revision;
 use std::borrow::Cow;
 
-/// Maximum number of revisions per slice, as in etcd.
-const SLICE_REVISIONS_MAX: i64 = if cfg!(test) { 6 } else { 1000 };
+/// Maximum number of revisions with events per slice, as in etcd.
+const SLICE_REVISIONS_MAX: usize = if cfg!(test) { 6 } else { 1000 };
 
-/// The scan and memory cost of reading one slice of history.
+/// The cost of reading one slice of history.
 #[derive(Clone, Copy, Debug, Default)]
 struct SliceCost {
-    /// Number of records scanned.
+    /// Number of events.
     records: usize,
-    /// Total size of the matching events.
+    /// Total size of the events.
     bytes: usize,
     /// Bytes loaded from segments. Unlike other records, these are held only by this stream.
     loaded_bytes: u64,
@@ -64,18 +66,13 @@ pub(super) struct WatchSelector {
 /// A watcher's event filter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WatchFilter {
-    pub(super) puts: bool,
-    pub(super) deletes: bool,
+    pub(super) kinds: ChangeKinds,
     pub(super) prev: bool,
 }
 
 impl WatchFilter {
     pub(super) fn include(self, record: &Record) -> bool {
-        if record.is_tombstone() {
-            self.deletes
-        } else {
-            self.puts
-        }
+        self.kinds.includes(record.is_tombstone())
     }
 }
 
@@ -108,7 +105,7 @@ pub(super) fn read_part(
     is_brief: bool,
 ) -> Result<HistorySlice, Refusal> {
     let effort_max = if is_brief { BRIEF_EFFORT } else { SLICE_EFFORT };
-    scan(view, selection, from, last, effort_max)
+    scan(view, selection, from, last.min(view.revision), effort_max)
 }
 
 fn scan(
@@ -120,16 +117,18 @@ fn scan(
 ) -> Result<HistorySlice, Refusal> {
     assert!(from.0 >= view.compacted, "compacted history is not read");
     let (mut events, mut effort, mut current) = (Vec::new(), SliceCost::default(), from.0);
-    let (bounds, mut end) = (range.bounds(), end_of(last));
-    for record in view.changes_from(from) {
+    let (mut revisions, mut end) = (0, end_of(last));
+    let selection = ChangeSelection {
+        bounds: range.bounds(),
+        kinds: filter.kinds,
+        last,
+        fills_cache: true,
+    };
+    for record in view.selected_changes(selection, from) {
         let record = record?;
         let revision = record.mod_revision();
-        if revision > last {
-            break;
-        }
-        // At the next record, not at the limit: an import or a restore may have skipped billions of revisions.
-        let is_far = revision.0 - from.0.0 >= SLICE_REVISIONS_MAX;
-        if revision > current && (is_far || effort.reaches(SLICE_EFFORT)) {
+        revisions += usize::from(revision > current || events.is_empty());
+        if revision > current && (revisions > SLICE_REVISIONS_MAX || effort.reaches(SLICE_EFFORT)) {
             end = (revision, 0);
             break;
         }
@@ -142,15 +141,13 @@ fn scan(
         }
         current = revision;
         effort.records += 1;
-        if bounds.contains(record.key()) && filter.include(&record) {
-            let event = Event {
-                prev: filter.prev.then(|| previous(view, &record)).flatten(),
-                record: record.into_owned(),
-            };
-            effort.loaded_bytes += event.evicted_bytes();
-            effort.bytes += event.bytes();
-            events.push(event);
-        }
+        let event = Event {
+            prev: filter.prev.then(|| previous(view, &record)).flatten(),
+            record: record.into_owned(),
+        };
+        effort.loaded_bytes += event.evicted_bytes();
+        effort.bytes += event.bytes();
+        events.push(event);
     }
     Ok(HistorySlice { events, end })
 }

@@ -11,6 +11,7 @@
 
 mod cursor;
 mod event;
+pub(crate) mod grace;
 mod history;
 mod inbox;
 mod key_range;
@@ -67,6 +68,7 @@ struct HubState {
     held: Arc<AtomicI64>,
     parking: Arc<ParkedEvents>,
     retentions: retention::RetentionRegistry,
+    grace: grace::CompactionGrace,
 }
 
 #[derive(Debug, Default)]
@@ -93,6 +95,7 @@ impl WatchPublisher {
             held: Arc::new(AtomicI64::new(i64::MAX)),
             parking: Arc::default(),
             retentions: retention::RetentionRegistry::default(),
+            grace: grace::CompactionGrace::default(),
         };
         let hub = WatchHub {
             shared: Arc::new(shared),
@@ -126,6 +129,7 @@ impl Drop for WatchPublisher {
         self.hub.registry().close(&mut wake);
         wake.into_iter().for_each(std::task::Waker::wake);
         self.hub.shared.notifier.remove();
+        self.end_grace();
     }
 }
 
@@ -155,11 +159,19 @@ impl WatchHub {
     /// stream, and blocks only the creation and removal of streams.
     pub fn lag(&self) -> u64 {
         let now = self.view().revision().0;
-        let handed_over = self.shared.held.load(Ordering::Relaxed).saturating_add(1);
+        u64::try_from(now.saturating_add(1).saturating_sub(self.first_untold().0)).unwrap_or(0)
+    }
+
+    /// Returns the first revision that some watcher may not have received.
+    fn first_untold(&self) -> Revision {
+        // Read first: events are in the inboxes before they count as dispatched.
+        let undispatched = Revision(self.shared.held.load(Ordering::SeqCst).saturating_add(1));
         let streams = self.streams();
-        let told = streams.inboxes.values().map(|inbox| inbox.untold().0);
-        let first_untold = told.min().unwrap_or(i64::MAX).min(handed_over);
-        u64::try_from(now.saturating_add(1).saturating_sub(first_untold)).unwrap_or(0)
+        streams
+            .inboxes
+            .values()
+            .map(|inbox| inbox.untold())
+            .fold(undispatched, Revision::min)
     }
 
     /// Returns the memory used by buffered events of large responses that clients have not read yet.
@@ -211,8 +223,10 @@ impl WatchHub {
         let mut wake = Vec::new();
         let (more, sheds) = {
             let mut registry = self.registry();
-            let view = self.view();
-            let more = registry.turn(&view, &mut wake);
+            let (view, next) = (self.view(), Revision(registry.dispatched().0 + 1));
+            let earlier = (view.compacted() >= next).then(|| self.view_with(next));
+            registry.turn(earlier.as_ref().unwrap_or(&view), &mut wake);
+            let more = registry.live() > 0 && registry.dispatched() < view.revision();
             self.note(&registry);
             // A stream loses its inbox if it takes nothing while this much is distributed, so all inboxes hold about twice that.
             let stalled_bytes = share_bytes(&view, MemoryConsumer::WatchInboxes) / 2;
@@ -225,6 +239,7 @@ impl WatchHub {
                 .values()
                 .for_each(|inbox| inbox.shed_if_stalled());
         }
+        self.check_grace(more);
         more
     }
 

@@ -8,6 +8,7 @@ use super::key_range::KeyRange;
 use crate::bounds::{KeyBounds, UpperBound};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
 
 /// Maps key ranges to group numbers.
 #[derive(Debug, Default)]
@@ -77,6 +78,51 @@ impl WatchRangeIndex {
             found(*group);
         }
         containing(&self.root, key, found);
+    }
+
+    /// Like [`Self::each`], for the ranges that contain a key of a set. `key_from` returns the set's first key at or
+    /// after its argument. Skips both the keys between ranges and the ranges between keys.
+    pub(super) fn intersecting(
+        &self,
+        key_from: &impl Fn(&[u8]) -> Option<Vec<u8>>,
+        found: &mut impl FnMut(KeyBounds<'_>, usize),
+    ) {
+        let Some(first) = key_from(&[]) else { return };
+        let mut from = first.clone();
+        while let Some((single, group)) = self
+            .singles
+            .range::<[u8], _>((Included(&from[..]), Unbounded))
+            .next()
+            && let Some(key) = key_from(single)
+        {
+            from = key;
+            if from == *single {
+                found(KeyBounds::new(single, &[]), *group);
+                from.push(0);
+            }
+        }
+        intersecting(&self.root, &first, key_from, found);
+    }
+}
+
+/// No range of the subtree contains a key of the set before `first`.
+fn intersecting(
+    link: &Link,
+    first: &[u8],
+    key_from: &impl Fn(&[u8]) -> Option<Vec<u8>>,
+    found: &mut impl FnMut(KeyBounds<'_>, usize),
+) {
+    let Some(node) = link.as_ref().filter(|node| reaches(&node.farthest, first)) else {
+        return;
+    };
+    intersecting(&node.left, first, key_from, found);
+    let is_later = node.range.key() > first;
+    let later = is_later.then(|| key_from(node.range.key()));
+    if let Some(first) = later.as_ref().map_or(Some(first), Option::as_deref) {
+        if node.range.bounds().contains(first) {
+            found(node.range.bounds(), node.group);
+        }
+        intersecting(&node.right, first, key_from, found);
     }
 }
 
@@ -291,6 +337,14 @@ mod tests {
                     expected.sort_unstable();
                     prop_assert_eq!(found, expected);
                 }
+                let (keys, mut found) = ([key, end, vec![1, 1]], Vec::new());
+                let key_from = |from: &[u8]| keys.iter().filter(|key| key[..] >= *from).min().cloned();
+                ranges.intersecting(&key_from, &mut |_, group| found.push(group));
+                let intersects = |range: &KeyRange| keys.iter().any(|key| range.bounds().contains(key));
+                let mut expected: Vec<_> = model.iter().filter(|it| intersects(&it.0)).map(|it| it.1).collect();
+                found.sort_unstable();
+                expected.sort_unstable();
+                prop_assert_eq!(found, expected);
             }
         }
     }

@@ -175,10 +175,10 @@ impl WatcherRegistry {
         number
     }
 
-    /// Dispatches a bounded number of new records from `view`. Returns true if more remain.
-    pub(super) fn turn(&mut self, view: &View, wake: &mut Vec<Waker>) -> bool {
+    /// Dispatches a bounded number of new records from `view`.
+    pub(super) fn turn(&mut self, view: &View, wake: &mut Vec<Waker>) {
         if self.positions.is_empty() || view.revision <= self.dispatched {
-            return false;
+            return;
         }
         let from = Revision(self.dispatched.0 + 1);
         if !view.holds_from(from) {
@@ -187,7 +187,7 @@ impl WatcherRegistry {
                 self.all_miss(from, wake);
             }
             self.dispatched = view.revision;
-            return false;
+            return;
         }
         let mut touched = Vec::new();
         self.turn_events = 0;
@@ -195,7 +195,6 @@ impl WatcherRegistry {
         for number in touched {
             self.hand_over(number, from, wake);
         }
-        self.dispatched < view.revision
     }
 
     /// Matches the next complete revisions against the watched ranges. Returns the last revision processed.
@@ -225,11 +224,11 @@ impl WatcherRegistry {
     /// from the history instead.
     fn gather_deletion(&mut self, view: &View, tombstone: &RangeTombstone, touched: &mut Vec<usize>) {
         let mut matches = Vec::new();
-        self.ranges.each(&mut |range, number| {
-            let ranks = tombstone.ranks(range.bounds());
-            matches.extend((!ranks.is_empty()).then_some((ranks, number)));
-        });
-        // Narrow ranges come first, because their watchers would gain least from reading the whole revision.
+        self.ranges
+            .intersecting(&|key| tombstone.key_from(key), &mut |bounds, number| {
+                matches.push((tombstone.ranks(bounds), number));
+            });
+        // Narrow ranges come first, so that as many groups as possible fit.
         matches.sort_by_key(|(ranks, _)| ranks.end - ranks.start);
         let (mut records, mut bytes) = (BTreeMap::new(), 0);
         for (ranks, number) in matches {

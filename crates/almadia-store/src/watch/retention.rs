@@ -6,6 +6,7 @@
 use super::{WatchHub, WatchPublisher};
 use crate::view::View;
 use almadia_command::Revision;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// Maximum number of views retained per reader. At the limit, the oldest is dropped.
@@ -16,13 +17,16 @@ const VIEWS_MAX: usize = 32;
 pub struct Retention {
     /// The retained views, oldest first.
     views: Mutex<Vec<RetainedView>>,
+    /// The time, in the unit of the owner.
+    pub(super) clock: AtomicU64,
 }
 
 #[derive(Debug)]
 struct RetainedView {
     view: Arc<View>,
-    /// Whether the next [`Retention::expire`] drops this view.
-    is_due: bool,
+    /// The revision of the compaction.
+    until: Revision,
+    retained_at: u64,
 }
 
 /// The retention handles of all readers of one store.
@@ -41,18 +45,34 @@ impl Retention {
 
     /// Drops the views that were already retained at the previous call.
     pub fn expire(&self) {
-        let is_due = |retained: &mut RetainedView| std::mem::replace(&mut retained.is_due, true);
+        self.clock.fetch_add(1, Ordering::Relaxed);
+        self.release(|age, _| age >= 2);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        lock(&self.views).is_empty()
+    }
+
+    /// Drops the views for whose age and compaction revision `is_due` holds.
+    pub(super) fn release(&self, is_due: impl Fn(u64, Revision) -> bool) {
+        let now = self.clock.load(Ordering::Relaxed);
+        let is_due = |it: &mut RetainedView| is_due(now.saturating_sub(it.retained_at), it.until);
         // Freed without the lock, which the store takes when it applies a compaction.
         let expired: Vec<_> = lock(&self.views).extract_if(.., is_due).collect();
         drop(expired);
     }
 
-    fn retain(&self, view: Arc<View>) {
+    pub(super) fn retain(&self, view: Arc<View>, until: Revision) {
+        let retained_at = self.clock.load(Ordering::Relaxed);
         let mut views = lock(&self.views);
         if views.len() == VIEWS_MAX {
             views.remove(0);
         }
-        views.push(RetainedView { view, is_due: false });
+        views.push(RetainedView {
+            view,
+            until,
+            retained_at,
+        });
     }
 }
 
@@ -68,12 +88,12 @@ impl WatchHub {
 }
 
 impl WatchPublisher {
-    /// Must be called before a compaction is applied to `state`.
-    pub(crate) fn before_compaction(&self, state: &View) {
-        let mut view = None;
+    /// Must be called when a compaction up to `until` has been applied, with the state before it.
+    pub(crate) fn compacted(&self, before: &Arc<View>, until: Revision) {
+        self.hub.begin_grace(before, until);
         let all = lock(&self.hub.shared.retentions.0);
         for retention in all.iter().filter_map(Weak::upgrade) {
-            retention.retain(view.get_or_insert_with(|| Arc::new(state.clone())).clone());
+            retention.retain(before.clone(), until);
         }
     }
 }

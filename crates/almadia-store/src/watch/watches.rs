@@ -8,6 +8,7 @@ use super::inbox::{ALL_TOLD, DequeueResult, Inbox, QueuedNotification};
 use super::key_range::KeyRange;
 use super::planted;
 use super::registry::LiveWatcher;
+use crate::index::ChangeKinds;
 use crate::record::{Record, end_of};
 use almadia_command::Revision;
 use almadia_command::planted::Mutant;
@@ -17,6 +18,10 @@ use std::task::{Context, Poll, ready};
 
 /// Memory threshold above which events are streamed through a cursor.
 const WHOLE_BYTES_MAX: u64 = if cfg!(test) { 200 } else { 32 * 1024 };
+
+/// A stream yields to other tasks after reading this many events from the history. A slice costs [`SLICE_EFFORT`] more.
+const TURN_EFFORT_MAX: usize = if cfg!(test) { 10 } else { 256 };
+const SLICE_EFFORT: usize = 4;
 
 /// The parameters of a new watcher.
 #[derive(Clone, Debug)]
@@ -114,8 +119,10 @@ pub struct Watches {
     /// Watchers with an unanswered progress request, and whether there has been another request since.
     asked: BTreeMap<Option<u64>, bool>,
     next_number: u64,
-    /// Whether to yield to other tasks because a slice was just read.
-    rests: bool,
+    /// Whether a progress request for the stream waits for watchers that have missed events.
+    is_progress_deferred: bool,
+    /// The cost of the slices that were read since the stream last yielded to other tasks.
+    effort: usize,
     /// Set if an evicted record was unreadable. The stream ends, and the client resumes elsewhere or after the repair.
     is_broken: bool,
 }
@@ -156,7 +163,8 @@ impl Watches {
             queue: VecDeque::new(),
             asked: BTreeMap::new(),
             next_number: 0,
-            rests: false,
+            is_progress_deferred: false,
+            effort: 0,
             is_broken: false,
         }
     }
@@ -180,8 +188,10 @@ impl Watches {
             selection: WatchSelector {
                 range: watch.range,
                 filter: WatchFilter {
-                    puts: watch.puts,
-                    deletes: watch.deletes,
+                    kinds: ChangeKinds {
+                        puts: watch.puts,
+                        deletes: watch.deletes,
+                    },
                     prev: watch.prev,
                 },
             },
@@ -219,10 +229,10 @@ impl Watches {
     }
 
     /// Requests a progress message ([`WatchNotification::Reached`]) after all current events, for one watcher or, with `None`, the
-    /// whole stream. No message is sent if a watcher has not caught up, or if there are no watchers.
+    /// whole stream. No message is sent if a new watcher has not caught up, or if there are no watchers.
     pub fn ask_progress(&mut self, slot: Option<WatchSlot>) {
         let number = slot.map(|slot| slot.0);
-        if !self.have_reached(number, self.hub.view().revision()) {
+        if !self.may_report(number, self.hub.view().revision()) {
             return;
         }
         // One mark at a time: a client that requests progress and does not read must not make its inbox grow.
@@ -242,6 +252,13 @@ impl Watches {
         self.inbox.mark(number, revision);
     }
 
+    /// Like [`Watches::have_reached`], and defers the stream's request while its watchers read events that they missed.
+    fn may_report(&mut self, number: Option<u64>, revision: Revision) -> bool {
+        let has_missed = |number| self.watchers[number].state == WatcherState::Missed;
+        self.is_progress_deferred |= number.is_none() && self.behind.iter().any(has_missed);
+        self.have_reached(number, revision)
+    }
+
     /// Returns true if the watcher is live and not waiting for a future revision. With `None`, checks all watchers and
     /// requires at least one.
     fn have_reached(&self, number: Option<u64>, revision: Revision) -> bool {
@@ -256,7 +273,7 @@ impl Watches {
         }
     }
 
-    /// Polls for the next message, yielding `None` if the store is dropped or unreadable. Reads at most one slice of
+    /// Polls for the next message, yielding `None` if the store is dropped or unreadable. Reads a bounded part of the
     /// history, but always complete revisions. Use [`Watches::poll_delivery`] to avoid buffering a large revision.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<WatchNotification>> {
         loop {
@@ -287,11 +304,7 @@ impl Watches {
     /// Like [`Watches::poll_next`], in bounded memory. The caller must send all events of a cursor before the next
     /// message, or end the stream.
     pub fn poll_delivery(&mut self, context: &mut Context<'_>) -> Poll<Option<Delivery>> {
-        if std::mem::take(&mut self.rests) {
-            context.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        loop {
+        while self.effort < TURN_EFFORT_MAX {
             while !self.is_broken
                 && let Some(next) = self.queue.pop_front()
             {
@@ -299,22 +312,26 @@ impl Watches {
                     return Poll::Ready(Some(told));
                 }
             }
-            if self.is_broken || self.take(context) == DequeueResult::Nothing {
-                break;
+            if self.behind.is_empty() && std::mem::take(&mut self.is_progress_deferred) {
+                self.ask_progress(None);
+                continue;
+            }
+            if !self.is_broken && self.take(context) == DequeueResult::Something {
+                continue;
+            }
+            if self.is_broken || self.hub.is_closed() {
+                return Poll::Ready(None);
+            }
+            if self.behind.is_empty() {
+                return Poll::Pending;
+            }
+            if let Some(told) = self.read_slice() {
+                return Poll::Ready(Some(told));
             }
         }
-        if self.is_broken || self.hub.is_closed() {
-            return Poll::Ready(None);
-        }
-        if self.behind.is_empty() {
-            return Poll::Pending;
-        }
-        let told = self.read_slice();
-        if told.is_none() {
-            context.waker().wake_by_ref();
-        }
-        self.rests = told.is_some();
-        told.map_or(Poll::Pending, |told| Poll::Ready(Some(told)))
+        self.effort = 0;
+        context.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// Waits for the next message. Returns `None` once the store is dropped.
@@ -352,7 +369,7 @@ impl Watches {
             }
             QueuedNotification::Reached(number, revision) => {
                 let told = self
-                    .have_reached(number, revision)
+                    .may_report(number, revision)
                     .then_some(WatchNotification::Reached {
                         slot: number.map(WatchSlot),
                         revision,
@@ -410,7 +427,7 @@ impl Watches {
         if !filter.prev {
             own.iter_mut().for_each(|event| event.prev = None);
         }
-        let view = self.hub.view();
+        let view = self.hub.view_with(first);
         drop_compacted_previous(&view, &mut own);
         if own.len() == 1 || own.iter().map(Event::evicted_bytes).sum::<u64>() <= LOADED_BYTES_MAX {
             load_previous(&view, &mut own)
@@ -423,7 +440,8 @@ impl Watches {
         }
         Some(streamed(
             number,
-            self.cursor(number, first, last)?.read_in(&view),
+            self.cursor(number, first, last)?
+                .compacted_at(Some(view.compacted())),
             last,
         ))
     }
@@ -439,8 +457,10 @@ impl Watches {
             }));
         }
         let last = event_batch.events.last()?.record.mod_revision();
+        let is_complete = !event_batch.events.iter().any(Event::lacks_previous);
         let cursor = self
             .cursor(number, first, last)?
+            .compacted_at(is_complete.then_some(Revision(0)))
             .buffering(event_batch, end_of(last));
         Some(streamed(number, cursor, revision))
     }
@@ -463,8 +483,12 @@ impl Watches {
         }
         let number = *after.or_else(|| self.behind.first())?;
         self.last_turn = number;
-        let view = self.hub.view();
+        self.effort += SLICE_EFFORT;
         let watcher = self.watchers.get_mut(&number)?;
+        let view = match watcher.state {
+            WatcherState::Missed => self.hub.view_with(watcher.next),
+            _ => self.hub.view(),
+        };
         self.slowest[1] = self.slowest[1].min(watcher.next);
         if watcher.next < view.compacted() {
             if Mutant::WatchCompactedAtHead.is_planted() {
@@ -476,6 +500,7 @@ impl Watches {
         let slice = history::read(&view, &watcher.selection, first)
             .and_then(|mut slice| load_previous(&view, &mut slice.events).map(|()| slice));
         let slice = slice.inspect_err(|_| self.is_broken = true).ok()?;
+        self.effort += slice.events.len();
         let (revision, sub) = slice.end;
         let last = Revision(revision.0 - i64::from(sub == 0));
         watcher.next = Revision(last.0.saturating_add(1));
@@ -490,7 +515,9 @@ impl Watches {
         if sub == 0 && event_batch.memory_bytes() <= WHOLE_BYTES_MAX {
             return self.deliver(number, event_batch, view.revision());
         }
-        let cursor = self.cursor(number, first, last)?.read_in(&view);
+        let cursor = self
+            .cursor(number, first, last)?
+            .compacted_at(Some(view.compacted()));
         Some(streamed(
             number,
             cursor.buffering(event_batch, slice.end),

@@ -15,3 +15,4 @@ mod paging;
 mod replay;
 mod retained;
 mod transfer;
+mod watch;

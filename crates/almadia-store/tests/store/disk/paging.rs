@@ -11,15 +11,15 @@ use std::task::{Context, Poll, Waker};
 
 const BUDGET_BYTES: u64 = 1 << 20;
 
-struct PagedStore {
-    disk: MemDisk,
-    paging: Arc<PagingBudget>,
-    disk_store: DiskStore,
-    store: Store,
+pub(super) struct PagedStore {
+    pub(super) disk: MemDisk,
+    pub(super) paging: Arc<PagingBudget>,
+    pub(super) disk_store: DiskStore,
+    pub(super) store: Store,
 }
 
 impl PagedStore {
-    fn open(disk: MemDisk, budget_bytes: u64) -> Self {
+    pub(super) fn open(disk: MemDisk, budget_bytes: u64) -> Self {
         let paging = PagingBudget::new(budget_bytes, |work| work());
         let options = Options {
             segment_bytes: 256 << 10,
@@ -36,13 +36,13 @@ impl PagedStore {
     }
 
     /// Put `n` writes `value(n)` to `key(n % keys)` at revision `n + 2`.
-    fn filled(puts: u64, keys: u64) -> Self {
+    pub(super) fn filled(puts: u64, keys: u64) -> Self {
         let mut paged = Self::open(MemDisk::new(), BUDGET_BYTES);
         (0..puts).for_each(|number| paged.apply(&put(&key(number % keys), &value(number))));
         paged
     }
 
-    fn apply(&mut self, command: &Command) {
+    pub(super) fn apply(&mut self, command: &Command) {
         let index = LogIndex(self.store.publish().applied().0.0 + 1);
         assert!(self.store.apply_unheard(index, TERM, command));
         let view = self.store.publish();
@@ -53,7 +53,7 @@ impl PagedStore {
         self.view();
     }
 
-    fn view(&mut self) -> Arc<View> {
+    pub(super) fn view(&mut self) -> Arc<View> {
         while self.store.compact_slice(64) {}
         self.store.publish()
     }

@@ -1,10 +1,10 @@
 //! Reads the changes of a key range in pages, with provenance and previous versions.
 //!
-//! The changes of a few keys are found through the index, so their cost does not depend on the length of the history.
-//! Otherwise the history is scanned. A caller holds a view only while reading one page.
+//! A caller holds a view only while reading one page.
 
+use super::ChangeSelection;
 use crate::bounds::{KeyBounds, UpperBound};
-use crate::index::{EntryRef, IndexSpan};
+use crate::index::ChangeKinds;
 use crate::outcome::Refusal;
 use crate::provenance::Provenance;
 use crate::record::{Position, Record, end_of};
@@ -20,16 +20,6 @@ const CHANGE_BYTES: u64 = 128;
 
 /// A page ends at the next revision boundary after scanning this many bytes, or immediately after twice as many.
 pub(crate) const SCANNED_BYTES_MAX: u64 = 8 << 20;
-
-/// Maximum range size for index lookups, which visit every key for each page. Larger ranges scan the history.
-const INDEXED_KEYS_MAX: u64 = 8192;
-
-/// Ranges with more keys than this also use a history scan if they exceed 1/[`INDEXED_SHARE`] of all keys.
-const FEW_KEYS: u64 = 64;
-const INDEXED_SHARE: u64 = 8;
-
-/// Exclusive limit on the versions read from the index per page, unless they all belong to one revision.
-const INDEXED_VERSIONS_MAX: usize = 4096;
 
 /// The parameters of a change history query.
 #[derive(Clone, Debug)]
@@ -122,22 +112,9 @@ impl View {
             return page.finish(query.from);
         }
         self.scanning(Revision(first.0 - 1), || {
-            let span = self.index.span(query.bounds());
-            let next = if self.is_index_cheaper(span, first, last) {
-                page.look_up(span, last, &is_wanted)
-            } else {
-                page.scan(last, &is_wanted)?
-            };
+            let next = page.fill(last, is_wanted)?;
             page.finish(next)
         })
-    }
-
-    fn is_index_cheaper(&self, span: IndexSpan, first: Revision, last: Revision) -> bool {
-        let (keys, revisions) = (span.inside.entries, last.0.abs_diff(first.0));
-        // The index lacks the tombstones of the compacted revision.
-        first > self.compacted
-            && keys <= INDEXED_KEYS_MAX.min(revisions / 4)
-            && keys <= FEW_KEYS.max(self.index.total().entries / INDEXED_SHARE)
     }
 
     /// Returns the provenance of a record's revision, which must not be below the compacted revision.
@@ -195,20 +172,26 @@ impl PageContent {
 }
 
 impl PageBuilder<'_> {
-    /// Fills the page from the history; returns where the next page begins.
-    fn scan(&mut self, last: Revision, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Position, Refusal> {
-        let (bounds, mut scanned) = (self.query.bounds(), 0);
-        for record in self.view.changes_from(self.query.from) {
+    /// Fills the page; returns where the next page begins.
+    fn fill(&mut self, last: Revision, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Position, Refusal> {
+        let selection = ChangeSelection {
+            bounds: self.query.bounds(),
+            kinds: ChangeKinds::ALL,
+            last,
+            fills_cache: self.query.fills_cache,
+        };
+        let (mut scanned, mut current) = (0, self.query.from.0);
+        for record in self.view.selected_changes(selection, self.query.from) {
             let record = record?;
             let position = record.position();
-            if position.0 > last {
-                break;
+            if std::mem::replace(&mut current, position.0) < position.0 && scanned >= SCANNED_BYTES_MAX {
+                return Ok((current, 0));
             }
-            if scanned >= SCANNED_BYTES_MAX * if position.1 == 0 { 1 } else { 2 } {
+            if scanned >= 2 * SCANNED_BYTES_MAX {
                 return Ok(position);
             }
             scanned += record.memory_bytes();
-            if bounds.contains(record.key()) && is_wanted(record.key()) {
+            if is_wanted(record.key()) {
                 if let Some(next) = self.content.end_before(position) {
                     return Ok(next);
                 }
@@ -216,43 +199,6 @@ impl PageBuilder<'_> {
             }
         }
         Ok(end_of(last))
-    }
-
-    /// Fills the page from the index; returns where the next page begins.
-    fn look_up(
-        &mut self,
-        span: IndexSpan,
-        mut last: Revision,
-        is_wanted: impl Fn(&[u8]) -> bool,
-    ) -> Position {
-        let (view, from) = (self.view, self.query.from);
-        let entries = view.index.forward(span);
-        let entries: Vec<EntryRef<'_>> = entries.filter(|entry| is_wanted(&entry.key())).collect();
-        // The index lists versions newest first, so the oldest ones are found by shortening the interval.
-        let mut versions = loop {
-            let count_max = if last == from.0 {
-                usize::MAX
-            } else {
-                INDEXED_VERSIONS_MAX
-            };
-            let versions = entries.iter().flat_map(|entry| {
-                let versions = entry.before(end_of(last));
-                (versions.take_while(|version| version.position() >= from)).map(|version| (*entry, version))
-            });
-            let versions: Vec<_> = versions.take(count_max).collect();
-            if versions.len() < count_max {
-                break versions;
-            }
-            last = Revision(from.0.0 + (last.0 - from.0.0) / 8);
-        };
-        versions.sort_unstable_by_key(|(_, version)| version.position());
-        for (entry, version) in versions {
-            if let Some(next) = self.content.end_before(version.position()) {
-                return next;
-            }
-            self.push(entry.record(version).into_owned());
-        }
-        end_of(last)
     }
 
     fn push(&mut self, record: Record) {
@@ -271,9 +217,8 @@ impl PageBuilder<'_> {
 
     fn finish(self, next: Position) -> Result<ChangePage, Refusal> {
         let mut changes = self.content.changes;
-        let records = (changes.iter_mut())
-            .flat_map(|change| std::iter::once(&mut change.record).chain(&mut change.previous));
-        self.view.load_stubs(records, self.query.fills_cache)?;
+        let previous = changes.iter_mut().flat_map(|change| &mut change.previous);
+        self.view.load_stubs(previous, self.query.fills_cache)?;
         let is_same_revision = |a: &Change, b: &Change| a.record.mod_revision() == b.record.mod_revision();
         for revision in changes.chunk_by_mut(is_same_revision) {
             let provenance = self.view.provenance_of(&revision[0].record)?;

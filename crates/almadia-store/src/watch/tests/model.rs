@@ -3,15 +3,17 @@
 //! The tests use random writes, compactions, snapshots, start revisions and slow readers. Inbox, dispatch and slice
 //! limits are small in tests, so that all of them are reached.
 
-use super::*;
 use crate::record::Record;
 use crate::store::Store;
+use crate::watch::grace::advance_watch_clock;
+use crate::watch::*;
 use almadia_command::{
     Command, Compact, DeleteRange, Kind, LogIndex, Operation, OperationKind, Put, Term, Txn,
 };
 use bytes::Bytes;
 use proptest::prelude::*;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -35,6 +37,8 @@ enum Step {
     /// Continues a stream's large response by this many events, or begins its next response.
     Stream(u8, u8),
     Progress(u8, bool),
+    /// Advances the clock by this many seconds. Before the first time, compactions grant no grace.
+    Wait(u64),
 }
 
 const STREAMS: usize = 3;
@@ -49,6 +53,7 @@ fn step() -> impl Strategy<Value = Step> {
         8 => Just(Step::Publish),
         6 => Just(Step::Turn),
         1 => Just(Step::Snapshot),
+        3 => (0u64..7).prop_map(Step::Wait),
         3 => (0..STREAMS as u8, key, 0u8..4, -8i64..6, any::<bool>())
             .prop_map(|(stream, key, width, from, prev)| Step::Watch(stream, key, width, from, prev)),
         1 => any::<u8>().prop_map(Step::Forget),
@@ -116,6 +121,7 @@ struct WatchFixture {
     streams: Vec<Watches>,
     streaming: [Option<PartialResponse>; STREAMS],
     watchers: Vec<WatcherExpectation>,
+    now: Duration,
 }
 
 impl WatchFixture {
@@ -131,6 +137,7 @@ impl WatchFixture {
             streams: (0..STREAMS).map(|_| hub.watches()).collect(),
             streaming: Default::default(),
             watchers: Vec::new(),
+            now: Duration::ZERO,
         }
     }
 
@@ -196,6 +203,7 @@ impl WatchFixture {
             Step::Turn => {
                 self.store.watches().turn();
             }
+            Step::Wait(seconds) => self.wait(seconds),
             Step::Snapshot => self.install_snapshot(),
             Step::Watch(stream, number, width, from, prev) => self.watch(stream, number, width, from, prev),
             Step::Forget(which) => self.forget(which),
@@ -216,6 +224,11 @@ impl WatchFixture {
                 self.streams[stream].ask_progress(slot);
             }
         }
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        self.now += Duration::from_secs(seconds);
+        advance_watch_clock(&self.store.watches(), self.now);
     }
 
     /// Installs a snapshot from a member that is two puts ahead and has compacted.
