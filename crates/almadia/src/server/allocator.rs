@@ -13,11 +13,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 const PURGE_DELAY_VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
 
-/// Saves as much memory as no delay, but lets consecutive requests reuse pages.
-const PURGE_DELAY_MS: &str = "10";
-
-/// From this budget on, the allocator keeps its default, which causes fewer page faults.
-const AMPLE_BUDGET_BYTES: u64 = 256 << 20;
+/// The delay in milliseconds for budgets below each size. A longer one causes fewer page faults, but even 10 ms keep
+/// 10 MiB or more during large writes.
+const PURGE_DELAYS: [(u64, &str); 2] = [(128 << 20, "0"), (256 << 20, "10")];
 
 /// On Linux, replaces the process with one whose allocator suits a small budget. The process ID, name and arguments stay
 /// the same. Returns if that is unnecessary or impossible. Call it before anything with a side effect.
@@ -25,7 +23,8 @@ pub fn fit_allocator_to_budget(flags: &Flags) {
     let mut arguments = env::args_os();
     if cfg!(target_os = "linux")
         && env::var_os(PURGE_DELAY_VARIABLE).is_none()
-        && budget_bytes(flags).is_some_and(|bytes| bytes < AMPLE_BUDGET_BYTES)
+        && let Some(bytes) = budget_bytes(flags)
+        && let Some((_, delay_ms)) = PURGE_DELAYS.iter().find(|(below, _)| bytes < *below)
         && let Some(name) = arguments.next()
         && let Some(program) = own_program(name.as_ref())
     {
@@ -33,7 +32,7 @@ pub fn fit_allocator_to_budget(flags: &Flags) {
         let _ = Command::new(program)
             .arg0(name)
             .args(arguments)
-            .env(PURGE_DELAY_VARIABLE, PURGE_DELAY_MS)
+            .env(PURGE_DELAY_VARIABLE, delay_ms)
             .exec();
         let _ = ignore_broken_pipes();
     }

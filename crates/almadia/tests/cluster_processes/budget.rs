@@ -149,16 +149,21 @@ async fn member_over_budget_starts_and_accepts_puts_after_deletion_and_compactio
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_small_budget_shortens_purge_delay() {
-    for (flag, is_short) in [
-        ("--memory-budget-bytes=64MiB", true),
-        ("--memory-budget-bytes=1GiB", false),
+    for (flag, delay_ms) in [
+        ("--memory-budget-bytes=64MiB", Some("0")),
+        ("--memory-budget-bytes=128MiB", Some("10")),
+        ("--memory-budget-bytes=1GiB", None),
     ] {
         let mut deployment = Deployment::planned_with(1, &[flag]);
         deployment.cluster.start_all().unwrap();
         deployment.leader_above(0).await;
         let pid = deployment.cluster.pid(0).unwrap();
         let read = |file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap();
-        assert_eq!(read("environ").contains("MIMALLOC_PURGE_DELAY=10"), is_short);
+        let environment = read("environ");
+        let found = environment
+            .split('\0')
+            .find_map(|it| it.strip_prefix("MIMALLOC_PURGE_DELAY="));
+        assert_eq!(found, delay_ms);
         assert_eq!(read("comm"), "almadia\n");
     }
 }
