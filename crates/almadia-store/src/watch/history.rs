@@ -50,6 +50,9 @@ const BRIEF_EFFORT: SliceCost = SliceCost {
 /// Maximum number of bytes that a stream loads from segments at once, unless a single event is larger.
 pub(super) const LOADED_BYTES_MAX: u64 = 512 * 1024;
 
+/// Each evicted revision counts at least this much, because it may cost the read of a whole block.
+const LOADED_REVISION_BYTES_MIN: u64 = 512;
+
 impl SliceCost {
     fn reaches(self, max: Self) -> bool {
         self.records >= max.records || self.bytes >= max.bytes || self.loaded_bytes >= max.loaded_bytes
@@ -137,7 +140,8 @@ fn scan(
             break;
         }
         if let Cow::Owned(record) = &record {
-            effort.loaded_bytes += record.encoded_len();
+            let bytes_min = LOADED_REVISION_BYTES_MIN * u64::from(revision > current);
+            effort.loaded_bytes += record.encoded_len().max(bytes_min);
         }
         current = revision;
         effort.records += 1;
