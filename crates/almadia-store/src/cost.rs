@@ -54,6 +54,8 @@ fn of_txn(state: &View, txn: &Txn, is_awaited: bool) -> u64 {
         .iter()
         .chain(&txn.failure)
         .map(|operation| match &operation.kind {
+            // The index has the current count.
+            Some(OperationKind::Range(range)) if range.count_only && range.revision == 0 => 1,
             Some(OperationKind::Range(range)) if is_awaited => {
                 keys(state, &range.key, &range.range_end) * per_key(read::is_by_value(range))
             }

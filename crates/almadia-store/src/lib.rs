@@ -74,6 +74,7 @@ pub use watch::WatchHub;
 /// For Almadia's own crates; may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::auth::may_read_some;
     pub use crate::watch::grace::advance_watch_clock;
 }
 

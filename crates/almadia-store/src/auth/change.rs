@@ -2,7 +2,7 @@
 //!
 //! Authorization is checked in `permit`.
 
-use super::table::{AuthState, AuthTable, ROOT_ROLE, ROOT_USER, Role, User};
+use super::table::{AuthState, AuthTable, ROOT_ROLE, ROOT_USER, User};
 use crate::outcome::{AuthRefusal, CommandResponse, Refusal};
 use crate::view::View;
 use almadia_command::{
@@ -92,7 +92,7 @@ fn user_add(table: &mut AuthTable, add: &UserAdd) -> Result<(), AuthRefusal> {
             tokens_since: content.revision,
             ..User::default()
         };
-        content.users.insert(add.name.clone(), user);
+        content.insert_user(&add.name, user);
     });
     Ok(())
 }
@@ -104,26 +104,16 @@ fn user_delete(table: &mut AuthTable, name: &str) -> Result<(), AuthRefusal> {
     if table.user(name).is_none() {
         return Err(AuthRefusal::UserNotFound);
     }
-    commit(table, |content| {
-        content.users.remove(name);
-    });
+    commit(table, |content| content.remove_user(name));
     Ok(())
-}
-
-/// Applies a change of one user that passed all checks.
-fn commit_user(table: &mut AuthTable, name: &str, change: impl FnOnce(&mut User, u64)) {
-    commit(table, |content| {
-        let revision = content.revision;
-        let user = content.users.get_mut(name).expect("the user has been found");
-        change(user, revision);
-    });
 }
 
 fn user_change_password(table: &mut AuthTable, change: &UserChangePassword) -> Result<(), AuthRefusal> {
     if table.user(&change.name).is_none() {
         return Err(AuthRefusal::UserNotFound);
     }
-    commit_user(table, &change.name, |user, revision| {
+    commit(table, |content| {
+        let (revision, user) = (content.revision, content.user_mut(&change.name));
         if !user.no_password {
             user.password_hash = change.password_hash.clone();
         }
@@ -138,9 +128,7 @@ fn user_grant_role(table: &mut AuthTable, grant: &UserRole) -> Result<(), AuthRe
         return Err(AuthRefusal::RoleNotFound);
     }
     if !user.has_role(&grant.role) {
-        commit_user(table, &grant.user, |user, _| {
-            user.roles.insert(grant.role.clone());
-        });
+        commit(table, |content| content.grant_role(&grant.user, &grant.role));
     }
     Ok(())
 }
@@ -153,9 +141,7 @@ fn user_revoke_role(table: &mut AuthTable, revoke: &UserRole) -> Result<(), Auth
     if !user.has_role(&revoke.role) {
         return Err(AuthRefusal::RoleNotGranted);
     }
-    commit_user(table, &revoke.user, |user, _| {
-        user.roles.remove(&revoke.role);
-    });
+    commit(table, |content| content.revoke_role(&revoke.user, &revoke.role));
     Ok(())
 }
 
@@ -166,9 +152,7 @@ fn role_add(table: &mut AuthTable, name: &str) -> Result<(), AuthRefusal> {
     if table.role(name).is_some() {
         return Err(AuthRefusal::RoleExists);
     }
-    commit(table, |content| {
-        content.roles.insert(name.to_owned(), Role::default());
-    });
+    commit(table, |content| content.roles.insert(name, Vec::new()));
     Ok(())
 }
 
@@ -179,12 +163,7 @@ fn role_delete(table: &mut AuthTable, name: &str) -> Result<(), AuthRefusal> {
     if table.role(name).is_none() {
         return Err(AuthRefusal::RoleNotFound);
     }
-    commit(table, |content| {
-        content.roles.remove(name);
-        for user in content.users.values_mut() {
-            user.roles.remove(name);
-        }
-    });
+    commit(table, |content| content.remove_role(name));
     Ok(())
 }
 
@@ -204,25 +183,18 @@ fn role_grant_permission(table: &mut AuthTable, grant: &RoleGrantPermission) -> 
         return Err(AuthRefusal::RoleNotFound);
     }
     commit(table, |content| {
-        let role = content
-            .roles
-            .get_mut(&grant.role)
-            .expect("the role has been found");
-        role.grant(permission.clone());
+        content.roles.grant(&grant.role, permission.clone());
     });
     Ok(())
 }
 
 fn role_revoke_permission(table: &mut AuthTable, revoke: &RoleRevokePermission) -> Result<(), AuthRefusal> {
-    let mut role = table
-        .role(&revoke.role)
-        .cloned()
-        .ok_or(AuthRefusal::RoleNotFound)?;
-    if !role.revoke(&revoke.key, &revoke.range_end) {
+    let role = table.role(&revoke.role).ok_or(AuthRefusal::RoleNotFound)?;
+    if role.find(&revoke.key, &revoke.range_end).is_none() {
         return Err(AuthRefusal::PermissionNotGranted);
     }
     commit(table, |content| {
-        content.roles.insert(revoke.role.clone(), role);
+        content.roles.revoke(&revoke.role, &revoke.key, &revoke.range_end);
     });
     Ok(())
 }

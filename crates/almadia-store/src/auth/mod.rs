@@ -6,11 +6,13 @@
 mod change;
 mod permit;
 mod ranges;
+mod role;
 mod table;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use change::apply_change;
-pub use permit::RequiredPermission;
 pub(crate) use permit::check;
-pub use table::{AuthTable, Role, User};
+pub use permit::{RequiredPermission, may_read_some};
+pub use role::Role;
+pub use table::{AuthTable, User};

@@ -3,9 +3,10 @@
 //! The decision depends only on the state and the user. Every field that reads, writes or attaches a lease requires
 //! permission, in both branches of a transaction and at any depth, whether or not the branch executes.
 
-use super::ranges::{self, IntervalEnd, KeyRangeSet};
-use super::table::{AuthTable, Role, User};
-use crate::bounds::KeyBounds;
+use super::ranges::IntervalEnd;
+use super::role::KeyAccess;
+use super::table::{AuthTable, User};
+use crate::bounds::{KeyBounds, UpperBound};
 use crate::outcome::{AuthRefusal, Refusal};
 use crate::txn::NESTING_MAX;
 use crate::view::View;
@@ -72,6 +73,15 @@ impl View {
     }
 }
 
+/// Returns whether the permissions of a user's roles include reading any key from `start` to before `end`.
+pub fn may_read_some(auth: &AuthTable, user: &str, start: &[u8], end: Option<&[u8]>) -> bool {
+    let end = end.map_or(UpperBound::Open, UpperBound::Before);
+    let wanted = KeyBounds { start, end };
+    let user = auth.user(user).filter(|_| wanted.contains(start));
+    user.and_then(|user| auth.role_table().permitted_end(user, KeyAccess::Read, wanted))
+        .is_some()
+}
+
 /// Authorizes a command before any part of it is applied.
 pub(crate) fn check(state: &View, command: &Command) -> Result<(), Refusal> {
     let (Some(asking), Some(kind)) = (RequestUser::of(state, command.actor.as_ref()), &command.kind) else {
@@ -121,13 +131,13 @@ impl<'a> RequestUser<'a> {
                 Some(_) => Err(AuthRefusal::PermissionDenied),
             },
             RequiredPermission::Read { key, range_end } => {
-                self.may_touch(actor, key, range_end, Role::readable)
+                self.may_touch(actor, key, range_end, KeyAccess::Read)
             }
             RequiredPermission::Write { key, range_end } => {
-                self.may_touch(actor, key, range_end, Role::writable)
+                self.may_touch(actor, key, range_end, KeyAccess::Write)
             }
-            RequiredPermission::ReadLease(lease) => self.may_touch_all(actor, lease, Role::readable),
-            RequiredPermission::WriteLease(lease) => self.may_touch_all(actor, lease, Role::writable),
+            RequiredPermission::ReadLease(lease) => self.may_touch_all(actor, lease, KeyAccess::Read),
+            RequiredPermission::WriteLease(lease) => self.may_touch_all(actor, lease, KeyAccess::Write),
         }
     }
 
@@ -136,14 +146,18 @@ impl<'a> RequestUser<'a> {
         actor: &Actor,
         key: &[u8],
         range_end: &[u8],
-        permitted: fn(&Role) -> &KeyRangeSet,
+        access: KeyAccess,
     ) -> Result<(), AuthRefusal> {
         let auth = &self.state.auth;
         if actor.auth_revision < auth.revision() {
             return Err(AuthRefusal::OldRevision);
         }
         let user = self.user.ok_or(AuthRefusal::PermissionDenied)?;
-        if user.is_root() || ranges::cover(granted(auth, user, permitted), KeyBounds::new(key, range_end)) {
+        if user.is_root()
+            || auth
+                .role_table()
+                .cover(user, access, KeyBounds::new(key, range_end))
+        {
             Ok(())
         } else {
             Err(AuthRefusal::PermissionDenied)
@@ -151,31 +165,26 @@ impl<'a> RequestUser<'a> {
     }
 
     /// Checks access to every key attached to a lease. Succeeds if the lease is empty or does not exist.
-    fn may_touch_all(
-        &self,
-        actor: &Actor,
-        lease: LeaseId,
-        permitted: fn(&Role) -> &KeyRangeSet,
-    ) -> Result<(), AuthRefusal> {
+    fn may_touch_all(&self, actor: &Actor, lease: LeaseId, access: KeyAccess) -> Result<(), AuthRefusal> {
         if self.user.is_some_and(User::is_root) {
             return Ok(());
         }
         // Checking one key per permitted interval makes the cost independent of the lease size.
         let mut from: &[u8] = &[];
         while let Some(mut key) = self.state.leases.keys_from(lease, from).next() {
-            if self.may_touch(actor, &key, &[], permitted).is_err() {
+            if self.may_touch(actor, &key, &[], access).is_err() {
                 // The key may be deleted, but not yet detached.
                 let Some(live) = self.state.lease_keys_from(lease, from).next() else {
                     break;
                 };
                 key = live;
-                self.may_touch(actor, &key, &[], permitted)?;
+                self.may_touch(actor, &key, &[], access)?;
             }
-            let sets = self
+            let (roles, wanted) = (self.state.auth.role_table(), KeyBounds::new(&key, &[]));
+            let end = self
                 .user
-                .into_iter()
-                .flat_map(|user| granted(&self.state.auth, user, permitted));
-            match ranges::farthest_end(sets, &key).ok_or(AuthRefusal::PermissionDenied)? {
+                .and_then(|user| roles.permitted_end(user, access, wanted));
+            match end.ok_or(AuthRefusal::PermissionDenied)? {
                 IntervalEnd::Before(end) => from = end,
                 IntervalEnd::Open => break,
             }
@@ -244,13 +253,4 @@ impl<'a> RequestUser<'a> {
         }
         Ok(())
     }
-}
-
-/// The permissions of each of a user's roles. A role that does not exist grants nothing.
-fn granted<'a>(
-    auth: &'a AuthTable,
-    user: &'a User,
-    permitted: fn(&Role) -> &KeyRangeSet,
-) -> impl Iterator<Item = &'a KeyRangeSet> + Clone {
-    user.roles().filter_map(|role| auth.role(role)).map(permitted)
 }

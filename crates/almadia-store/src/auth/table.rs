@@ -1,11 +1,11 @@
 //! Holds users, roles and permissions, and encodes them for a manifest.
 
-use super::ranges::KeyRangeSet;
+use super::role::{Role, RoleTable};
 use crate::table::{MetadataTable, TableError};
 use almadia_command::{ImportedAuth, Permission};
 use bytes::Bytes;
+use imbl::{OrdMap, OrdSet};
 use prost::Message;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -18,21 +18,14 @@ pub(super) const ROOT_USER: &str = "root";
 /// A sentinel greater than any real auth revision.
 const NEVER: u64 = u64::MAX;
 
-/// The read permission type, numbered as in etcd.
-const READ: i32 = 0;
-/// The write permission type.
-const WRITE: i32 = 1;
-/// The read-write permission type.
-const READ_WRITE: i32 = 2;
-
 /// Users, roles and permissions. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthTable {
     content: Arc<AuthState>,
 }
 
-/// The table's data, shared with views and copied on write.
-#[derive(Clone, PartialEq, Eq)]
+/// The table's data, shared with views. A change copies only the entries that it affects.
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct AuthState {
     pub(super) enabled: bool,
     /// Incremented by every change except enabling auth, as in etcd.
@@ -41,8 +34,10 @@ pub(super) struct AuthState {
     pub(super) tokens_since: u64,
     /// Empty until auth is enabled for the first time.
     pub(super) token_secret: Bytes,
-    pub(super) users: BTreeMap<String, User>,
-    pub(super) roles: BTreeMap<String, Role>,
+    pub(super) users: OrdMap<Arc<str>, Arc<User>>,
+    pub(super) roles: RoleTable,
+    /// Each role with each of its users, derived from `users`.
+    holders: OrdSet<(Arc<str>, Arc<str>)>,
 }
 
 /// A user.
@@ -50,7 +45,7 @@ pub(super) struct AuthState {
 pub struct User {
     pub(super) password_hash: Bytes,
     pub(super) no_password: bool,
-    pub(super) roles: BTreeSet<String>,
+    pub(super) roles: OrdSet<Arc<str>>,
     pub(super) tokens_since: u64,
 }
 
@@ -63,7 +58,7 @@ impl fmt::Debug for AuthState {
             .field("revision", &self.revision)
             .field("tokens_since", &self.tokens_since)
             .field("users", &self.users)
-            .field("roles", &self.roles)
+            .field("roles", &Vec::from_iter(self.roles.iter()))
             .finish_non_exhaustive()
     }
 }
@@ -80,26 +75,49 @@ impl fmt::Debug for User {
     }
 }
 
-/// A role.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Role {
-    /// Sorted by key, then by grant order, as etcd lists them.
-    permissions: Vec<Permission>,
-    /// The readable key ranges, derived from `permissions`.
-    readable: KeyRangeSet,
-    /// The writable key ranges, derived from `permissions`.
-    writable: KeyRangeSet,
+impl AuthState {
+    /// Adds or replaces a user.
+    pub(super) fn insert_user(&mut self, name: &str, user: User) {
+        self.remove_user(name);
+        self.holders
+            .extend(user.roles.iter().map(|role| (role.clone(), name.into())));
+        self.users.insert(name.into(), Arc::new(user));
+    }
+
+    pub(super) fn remove_user(&mut self, name: &str) {
+        for role in self.users.remove(name).iter().flat_map(|user| &user.roles) {
+            self.holders.remove(&(role.clone(), name.into()));
+        }
+    }
+
+    pub(super) fn user_mut(&mut self, name: &str) -> &mut User {
+        Arc::make_mut(self.users.get_mut(name).expect("the user has been found"))
+    }
+
+    pub(super) fn grant_role(&mut self, user: &str, role: &str) {
+        self.user_mut(user).roles.insert(role.into());
+        self.holders.insert((role.into(), user.into()));
+    }
+
+    pub(super) fn revoke_role(&mut self, user: &str, role: &str) {
+        self.user_mut(user).roles.remove(role);
+        self.holders.remove(&(role.into(), user.into()));
+    }
+
+    pub(super) fn remove_role(&mut self, name: &str) {
+        self.roles.remove(name);
+        let first = (name.into(), "".into());
+        while let Some((_, user)) = self.holders.get_next(&first).filter(|(role, _)| **role == *name) {
+            self.revoke_role(&user.clone(), name);
+        }
+    }
 }
 
 impl Default for AuthTable {
     fn default() -> Self {
         let content = AuthState {
-            enabled: false,
             revision: 1,
-            tokens_since: 0,
-            token_secret: Bytes::new(),
-            users: BTreeMap::new(),
-            roles: BTreeMap::new(),
+            ..AuthState::default()
         };
         Self {
             content: Arc::new(content),
@@ -110,27 +128,24 @@ impl Default for AuthTable {
 impl AuthTable {
     /// Builds the table from another cluster's users. No token is valid until the first login sets a token secret.
     pub(crate) fn imported(auth: &ImportedAuth) -> Self {
-        let users = auth.users.iter().map(|imported| {
-            let user = User {
-                password_hash: Bytes::copy_from_slice(&imported.user.password_hash),
-                no_password: imported.user.no_password,
-                roles: imported.roles.iter().cloned().collect(),
-                tokens_since: 0,
-            };
-            (imported.user.name.clone(), user)
-        });
-        let roles = auth
-            .roles
-            .iter()
-            .map(|role| (role.name.clone(), Role::with(role.permissions.clone())));
-        let content = AuthState {
+        let mut content = AuthState {
             enabled: auth.enabled,
             revision: auth.revision.clamp(1, u64::MAX / 2),
             tokens_since: if auth.enabled { NEVER } else { 0 },
-            token_secret: Bytes::new(),
-            users: users.collect(),
-            roles: roles.collect(),
+            ..AuthState::default()
         };
+        for imported in &auth.users {
+            let user = User {
+                password_hash: Bytes::copy_from_slice(&imported.user.password_hash),
+                no_password: imported.user.no_password,
+                roles: imported.roles.iter().map(String::as_str).collect(),
+                tokens_since: 0,
+            };
+            content.insert_user(&imported.user.name, user);
+        }
+        for role in &auth.roles {
+            content.roles.insert(&role.name, role.permissions.clone());
+        }
         Self {
             content: Arc::new(content),
         }
@@ -171,15 +186,12 @@ impl AuthTable {
 
     /// Looks up a user by name.
     pub fn user(&self, name: &str) -> Option<&User> {
-        self.content.users.get(name)
+        self.content.users.get(name).map(Arc::as_ref)
     }
 
     /// Returns all users, ordered by name.
     pub fn users(&self) -> impl Iterator<Item = (&str, &User)> {
-        self.content
-            .users
-            .iter()
-            .map(|(name, user)| (name.as_str(), user))
+        self.content.users.iter().map(|(name, user)| (&**name, &**user))
     }
 
     /// Looks up a role by name.
@@ -189,10 +201,7 @@ impl AuthTable {
 
     /// Returns all roles, ordered by name.
     pub fn roles(&self) -> impl Iterator<Item = (&str, &Role)> {
-        self.content
-            .roles
-            .iter()
-            .map(|(name, role)| (name.as_str(), role))
+        self.content.roles.iter()
     }
 
     /// Whether a token of `user`, issued at a revision of this table, is still valid: the user exists, its password has not changed, and
@@ -202,6 +211,10 @@ impl AuthTable {
             .user(user)
             .map(|user| user.tokens_since.max(self.content.tokens_since));
         since.is_some_and(|since| issued_at >= since)
+    }
+
+    pub(super) fn role_table(&self) -> &RoleTable {
+        &self.content.roles
     }
 
     pub(super) fn content_mut(&mut self) -> &mut AuthState {
@@ -222,7 +235,7 @@ impl User {
 
     /// Returns the names of the user's roles in order.
     pub fn roles(&self) -> impl Iterator<Item = &str> + Clone {
-        self.roles.iter().map(String::as_str)
+        self.roles.iter().map(Arc::as_ref)
     }
 
     /// Whether the user has a role.
@@ -233,64 +246,6 @@ impl User {
     /// Whether the user has the role `root`.
     pub fn is_root(&self) -> bool {
         self.has_role(ROOT_ROLE)
-    }
-}
-
-impl Role {
-    fn with(mut permissions: Vec<Permission>) -> Self {
-        permissions.sort_by(|one, other| one.key.cmp(&other.key));
-        let mut role = Self {
-            permissions,
-            ..Self::default()
-        };
-        role.derive();
-        role
-    }
-
-    /// Returns the role's permissions, ordered by key.
-    pub fn permissions(&self) -> &[Permission] {
-        &self.permissions
-    }
-
-    pub(super) fn readable(&self) -> &KeyRangeSet {
-        &self.readable
-    }
-
-    pub(super) fn writable(&self) -> &KeyRangeSet {
-        &self.writable
-    }
-
-    /// Adds a permission, replacing any existing one for the same key range.
-    pub(super) fn grant(&mut self, permission: Permission) {
-        let same =
-            |other: &&mut Permission| other.key == permission.key && other.range_end == permission.range_end;
-        if let Some(other) = self.permissions.iter_mut().find(same) {
-            other.kind = permission.kind;
-        } else {
-            let position = self
-                .permissions
-                .partition_point(|other| other.key <= permission.key);
-            self.permissions.insert(position, permission);
-        }
-        self.derive();
-    }
-
-    /// Removes the permission for exactly these keys; returns whether there was one.
-    pub(super) fn revoke(&mut self, key: &[u8], range_end: &[u8]) -> bool {
-        let before = self.permissions.len();
-        self.permissions
-            .retain(|permission| permission.key != key || permission.range_end != range_end);
-        self.derive();
-        self.permissions.len() < before
-    }
-
-    fn derive(&mut self) {
-        let of = |kind: i32| {
-            let permissions = self.permissions.iter();
-            let meant = permissions.filter(move |permission| [kind, READ_WRITE].contains(&permission.kind));
-            KeyRangeSet::of(meant.map(|permission| (&permission.key, &permission.range_end)))
-        };
-        (self.readable, self.writable) = (of(READ), of(WRITE));
     }
 }
 
@@ -347,12 +302,12 @@ impl MetadataTable for AuthTable {
             name: name.to_owned(),
             password_hash: user.password_hash.clone(),
             no_password: user.no_password,
-            roles: user.roles.iter().cloned().collect(),
+            roles: user.roles().map(str::to_owned).collect(),
             tokens_since: user.tokens_since,
         });
         let roles = self.roles().map(|(name, role)| WireRole {
             name: name.to_owned(),
-            permissions: role.permissions.clone(),
+            permissions: role.permissions().to_vec(),
         });
         let wire = WireAuth {
             enabled: self.content.enabled,
@@ -373,35 +328,25 @@ impl MetadataTable for AuthTable {
         if wire.revision == 0 {
             return Err(TableError::new(Self::SECTION, "the auth revision is missing"));
         }
-        let users = wire.users.into_iter().map(|user| {
-            let WireUser {
-                name,
-                password_hash,
-                no_password,
-                roles,
-                tokens_since,
-            } = user;
-            let roles = roles.into_iter().collect();
-            let user = User {
-                password_hash,
-                no_password,
-                roles,
-                tokens_since,
-            };
-            (name, user)
-        });
-        let roles = wire
-            .roles
-            .into_iter()
-            .map(|role| (role.name, Role::with(role.permissions)));
-        let content = AuthState {
+        let mut content = AuthState {
             enabled: wire.enabled,
             revision: wire.revision,
             tokens_since: wire.tokens_since,
             token_secret: wire.token_secret,
-            users: users.collect(),
-            roles: roles.collect(),
+            ..AuthState::default()
         };
+        for stored in wire.users {
+            let user = User {
+                password_hash: stored.password_hash,
+                no_password: stored.no_password,
+                roles: stored.roles.into_iter().collect(),
+                tokens_since: stored.tokens_since,
+            };
+            content.insert_user(&stored.name, user);
+        }
+        for role in wire.roles {
+            content.roles.insert(&role.name, role.permissions);
+        }
         Ok(Self {
             content: Arc::new(content),
         })
@@ -423,19 +368,21 @@ mod tests {
         let user = User {
             password_hash: Bytes::from_static(b"hash"),
             no_password: false,
-            roles: ["a".to_owned(), "root".to_owned()].into(),
+            roles: OrdSet::from_iter(["a", "root"]),
             tokens_since: 5,
         };
-        content.users.insert("ann".to_owned(), user);
-        let mut role = Role::default();
+        content.insert_user("ann", user);
+        content.roles.insert("a", Vec::new());
         for (kind, key, range_end) in [(0, "b", "c"), (2, "a", "\0"), (1, "b", ""), (9, "x", "")] {
-            role.grant(Permission {
-                kind,
-                key: key.into(),
-                range_end: range_end.into(),
-            });
+            content.roles.grant(
+                "a",
+                Permission {
+                    kind,
+                    key: key.into(),
+                    range_end: range_end.into(),
+                },
+            );
         }
-        content.roles.insert("a".to_owned(), role);
         table
     }
 
@@ -462,27 +409,6 @@ mod tests {
         assert_eq!(AuthTable::decode(bytes), Ok(sample()));
         assert!(AuthTable::default().encode().is_empty());
         assert_eq!(AuthTable::decode(Bytes::new()), Ok(AuthTable::default()));
-    }
-
-    /// A second grant for the same keys replaces the first, wherever it is in the list. (etcd 3.5 adds a duplicate when
-    /// another permission with the same first key precedes it; a revoke then removes only one.)
-    #[test]
-    fn repeated_grant_replaces_permission() {
-        let grant = |role: &mut Role, kind: i32, range_end: &'static str| {
-            role.grant(Permission {
-                kind,
-                key: "a".into(),
-                range_end: range_end.into(),
-            });
-        };
-        let mut role = Role::default();
-        grant(&mut role, READ_WRITE, "c");
-        grant(&mut role, READ_WRITE, "b");
-        grant(&mut role, READ, "b");
-        assert_eq!(role.permissions().len(), 2);
-        assert!(role.revoke(b"a", b"c") && !role.revoke(b"a", b"c"));
-        assert_eq!(role.writable(), &KeyRangeSet::default());
-        assert_ne!(role.readable(), &KeyRangeSet::default());
     }
 
     proptest! {

@@ -3,8 +3,8 @@
 //! Kubernetes updates an object before deleting it, and heartbeats vary in size. Without an allowance, a control plane
 //! with a full quota could neither free space nor renew leader leases. These rules are part of the cluster version.
 
-use super::QuotaUsage;
 use super::enforce::for_each_put;
+use super::{QuotaRule, QuotaUsage};
 use crate::view::View;
 use almadia_command::{ClusterVersion, Kind, Priority};
 
@@ -17,13 +17,13 @@ const BYTES_MIN: u64 = 64 * 1024;
 
 /// Lowers the baselines of the rules `at_risk` to their usage. Usage grows beyond a limit only through commands that are
 /// at risk, so doing this before each of them has the same effect as doing it after every deletion.
-pub(super) fn lower_baselines(state: &mut View, at_risk: &[usize]) {
+pub(super) fn lower_baselines(state: &mut View, at_risk: &[QuotaRule]) {
     if state.cluster_version() < ClusterVersion::FALLING_BASELINE {
         return;
     }
     let table = &mut state.quotas;
-    for &at in at_risk {
-        let (quota, used_bytes) = (&table.rules[at].quota, table.used[at].bytes);
+    for rule in at_risk {
+        let (quota, used_bytes) = (&rule.quota, rule.used.bytes);
         if table
             .baselines
             .get(&quota.prefix)
@@ -39,10 +39,9 @@ pub(super) fn lower_baselines(state: &mut View, at_risk: &[usize]) {
     }
 }
 
-/// Whether a command that changes the usage of rule `at` to `after` is within the allowance.
-pub(super) fn covers(before: &View, at: usize, after: QuotaUsage, kind: &Kind) -> bool {
-    let table = &before.quotas;
-    let (rule, used) = (&table.rules[at], table.used[at]);
+/// Whether a command that changes the usage of `rule` to `after` is within the allowance.
+pub(super) fn covers(before: &View, rule: &QuotaRule, after: QuotaUsage, kind: &Kind) -> bool {
+    let (table, used) = (&before.quotas, rule.used);
     if before.cluster_version() < ClusterVersion::QUOTA_ALLOWANCE
         || after.keys > used.keys
         || after.bytes > used.bytes + GROWTH_BYTES_MAX

@@ -3,7 +3,7 @@
 //! Most commands fit even if every put creates a key, and cost one lookup. Any other command is applied and then undone if
 //! it exceeded a quota, so that deletions, overwrites and branches count exactly as they were executed.
 
-use super::{QuotaTable, QuotaUsage, allowance, covering};
+use super::{QuotaRule, QuotaTable, QuotaUsage, allowance};
 use crate::apply::ResponseMode;
 use crate::outcome::{CommandResponse, Refusal};
 use crate::view::View;
@@ -59,12 +59,10 @@ pub(crate) fn enforce(
     allowance::lower_baselines(state, &at_risk);
     let before = state.clone();
     let answer = execute(state)?;
-    let exceeded = |at: &usize| {
-        let after = state.quotas.used[*at];
-        before
-            .quotas
-            .exceeded(*at, after)
-            .filter(|_| !allowance::covers(&before, *at, after, kind))
+    let exceeded = |rule: &QuotaRule| {
+        let after = state.quotas.rules[&rule.quota.prefix[..]].used;
+        rule.exceeded(after)
+            .filter(|_| !allowance::covers(&before, rule, after, kind))
     };
     let Some(exceeded) = at_risk.iter().find_map(exceeded) else {
         return Ok(answer);
@@ -100,38 +98,39 @@ impl View {
             covers
         };
         recent.find(covers_a_put).cloned().or_else(|| {
-            let at = *self.quotas.at_risk(kind).first()?;
-            self.quotas
-                .exceeded(at, self.quotas.used_at_most(at, growth_max(kind)))
+            let rule = self.quotas.at_risk(kind).into_iter().next()?;
+            rule.exceeded(rule.used_at_most(growth_max(kind)))
         })
     }
 }
 
 impl QuotaTable {
     /// The rules that the command would exceed if all its puts created keys below them; inner rules first.
-    pub(super) fn at_risk(&self, kind: &Kind) -> Vec<usize> {
+    pub(super) fn at_risk(&self, kind: &Kind) -> Vec<QuotaRule> {
         let (growth, mut at_risk) = (growth_max(kind), Vec::new());
         for_each_put(kind, &mut |put| {
-            let is_at_risk = |at: &usize| self.exceeded(*at, self.used_at_most(*at, growth)).is_some();
-            at_risk.extend(covering(&self.rules, &put.key).filter(is_at_risk));
+            let is_at_risk = |rule: &&QuotaRule| rule.exceeded(rule.used_at_most(growth)).is_some();
+            at_risk.extend(self.rules_for(&put.key).filter(is_at_risk).cloned());
         });
         at_risk
     }
+}
 
-    fn used_at_most(&self, at: usize, growth: QuotaUsage) -> QuotaUsage {
-        let used = self.used[at];
+impl QuotaRule {
+    fn used_at_most(&self, growth: QuotaUsage) -> QuotaUsage {
+        let used = self.used;
         QuotaUsage {
             bytes: used.bytes + growth.bytes,
             keys: used.keys + growth.keys,
         }
     }
 
-    /// Returns the limit that rule `at` would exceed with usage `after`. Usage that does not grow never exceeds a
+    /// Returns the limit that the rule would exceed with usage `after`. Usage that does not grow never exceeds a
     /// limit.
-    fn exceeded(&self, at: usize, after: QuotaUsage) -> Option<QuotaExceeded> {
-        let quota = &self.rules[at].quota;
-        let keys = (quota.keys).filter(|limit| after.keys > *limit && after.keys > self.used[at].keys);
-        let bytes = (quota.bytes).filter(|limit| after.bytes > *limit && after.bytes > self.used[at].bytes);
+    fn exceeded(&self, after: QuotaUsage) -> Option<QuotaExceeded> {
+        let quota = &self.quota;
+        let keys = (quota.keys).filter(|limit| after.keys > *limit && after.keys > self.used.keys);
+        let bytes = (quota.bytes).filter(|limit| after.bytes > *limit && after.bytes > self.used.bytes);
         let (limit, unit) = keys.zip(Some("key")).or(bytes.zip(Some("byte")))?;
         Some(QuotaExceeded {
             prefix: quota.prefix.clone(),

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use imbl::{OrdMap, Vector};
 use prost::Message;
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 pub use enforce::QuotaExceeded;
@@ -28,10 +29,9 @@ pub(crate) use enforce::enforce;
 /// All quotas. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct QuotaTable {
-    /// The rules, sorted by prefix, so that each follows the rules that enclose it.
-    rules: Arc<Vec<QuotaRule>>,
-    /// The usage of each rule. Separate from the rules, so that a write copies little.
-    used: Vector<QuotaUsage>,
+    /// The rules by prefix, so that each follows the rules that enclose it.
+    rules: OrdMap<Arc<[u8]>, QuotaRule>,
+    high_priority_count: usize,
     /// The usage at which the allowance begins, for each prefix whose byte limit was set below its usage.
     baselines: OrdMap<Bytes, u64>,
     is_configured: bool,
@@ -53,9 +53,25 @@ pub struct QuotaStatus<'a> {
 
 #[derive(Clone, Debug)]
 struct QuotaRule {
-    quota: Quota,
-    /// The position of the innermost rule that encloses this one.
-    parent: Option<usize>,
+    /// Shared, so that a write copies little.
+    quota: Arc<Quota>,
+    used: QuotaUsage,
+    /// The prefix length of the innermost rule that encloses this one.
+    parent_len: Option<usize>,
+}
+
+impl QuotaRule {
+    fn status(&self) -> QuotaStatus<'_> {
+        QuotaStatus {
+            quota: &self.quota,
+            used_bytes: self.used.bytes,
+            used_keys: self.used.keys,
+        }
+    }
+
+    fn has_high_priority(&self) -> bool {
+        self.quota.priority == Some(Priority::High as i32)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -88,17 +104,17 @@ impl QuotaTable {
 
     /// All quotas, in the order of their prefixes.
     pub fn iter(&self) -> impl Iterator<Item = QuotaStatus<'_>> {
-        (0..self.len()).map(|at| self.status(at))
+        self.rules.values().map(QuotaRule::status)
     }
 
     /// The quota of exactly this prefix.
     pub fn get(&self, prefix: &[u8]) -> Option<QuotaStatus<'_>> {
-        self.find(prefix).ok().map(|at| self.status(at))
+        self.rules.get(prefix).map(QuotaRule::status)
     }
 
     /// The quotas that apply to `key`, from the longest prefix to the shortest.
     pub fn covering(&self, key: &[u8]) -> impl Iterator<Item = &Quota> {
-        covering(&self.rules, key).map(|at| &self.rules[at].quota)
+        self.rules_for(key).map(|rule| &*rule.quota)
     }
 
     /// Returns the priority of the longest prefix of `key` that has a priority set.
@@ -111,9 +127,7 @@ impl QuotaTable {
 
     /// Whether any prefix has high priority.
     pub fn has_high_priority(&self) -> bool {
-        self.rules
-            .iter()
-            .any(|rule| rule.quota.priority == Some(Priority::High as i32))
+        self.high_priority_count > 0
     }
 
     /// Updates quota usage for a new version of `key`.
@@ -123,8 +137,10 @@ impl QuotaTable {
         if self.is_empty() || is_unchanged || added.keys == 0 && Mutant::QuotaIgnoresDeletes.is_planted() {
             return;
         }
-        for at in covering(&self.rules, key) {
-            let used = &mut self.used[at];
+        let mut next_len = self.innermost(key).map(|rule| rule.quota.prefix.len());
+        while let Some(len) = next_len {
+            let QuotaRule { used, parent_len, .. } = &mut self.rules[&key[..len]];
+            next_len = *parent_len;
             used.bytes = used.bytes + added.live_bytes - removed.live_bytes;
             used.keys = used.keys + added.keys - removed.keys;
         }
@@ -133,37 +149,70 @@ impl QuotaTable {
     /// Releases the usage of the keys that `tombstone` is about to delete from `index`.
     pub(crate) fn account_range_tombstone(&mut self, tombstone: &RangeTombstone, index: &Index) {
         let first_key = tombstone.first().key();
-        let up_to = |key: &[u8]| self.rules.partition_point(|rule| rule.quota.prefix[..] <= *key);
-        for at in covering(&self.rules, first_key).chain(up_to(first_key)..up_to(tombstone.last_key())) {
-            let prefix = &self.rules[at].quota.prefix;
-            let ranks = tombstone.ranks(KeyBounds::new(prefix, &prefix_end(prefix)));
-            let used = &mut self.used[at];
+        let inside = self
+            .rules_after(first_key)
+            .take_while(|rule| rule.quota.prefix[..] <= *tombstone.last_key());
+        for prefix in prefixes(self.rules_for(first_key).chain(inside)) {
+            let ranks = tombstone.ranks(KeyBounds::new(&prefix, &prefix_end(&prefix)));
+            let used = &mut self.rules[&prefix[..]].used;
             used.keys -= ranks.end - ranks.start;
             used.bytes -= index.live_bytes_of(tombstone, ranks);
         }
     }
 
-    fn status(&self, at: usize) -> QuotaStatus<'_> {
-        QuotaStatus {
-            quota: &self.rules[at].quota,
-            used_bytes: self.used[at].bytes,
-            used_keys: self.used[at].keys,
+    /// Returns the rules that apply to `key`, longest prefix first.
+    fn rules_for<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = &'a QuotaRule> + use<'a> {
+        std::iter::successors(self.innermost(key), |rule| self.parent(rule))
+    }
+
+    /// Finds the rule with the longest prefix of `key`. Any string that sorts between a key and its prefix shares that
+    /// prefix, so the result is the last rule at or before `key`, or one of that rule's ancestors.
+    fn innermost(&self, key: &[u8]) -> Option<&QuotaRule> {
+        let (_, mut rule) = self.rules.get_prev(key)?;
+        while !key.starts_with(&rule.quota.prefix) {
+            rule = self.parent(rule)?;
         }
+        Some(rule)
     }
 
-    fn find(&self, prefix: &[u8]) -> Result<usize, usize> {
-        self.rules
-            .binary_search_by(|rule| rule.quota.prefix[..].cmp(prefix))
+    fn parent(&self, rule: &QuotaRule) -> Option<&QuotaRule> {
+        Some(&self.rules[&rule.quota.prefix[..rule.parent_len?]])
     }
 
-    /// Modifies the rules and recomputes their parents.
-    fn edit(&mut self, change: impl FnOnce(&mut Vec<QuotaRule>)) {
-        self.is_configured = true;
-        let rules = Arc::make_mut(&mut self.rules);
-        change(rules);
-        for at in 0..rules.len() {
-            let parent = innermost(&rules[..at], &rules[at].quota.prefix);
-            rules[at].parent = parent;
+    fn rules_after(&self, key: &[u8]) -> impl Iterator<Item = &QuotaRule> {
+        let after = self
+            .rules
+            .range::<_, [u8]>((Bound::Excluded(key), Bound::Unbounded));
+        after.map(|(_, rule)| rule)
+    }
+
+    /// Adds or replaces a rule. `used` is the usage of a new one.
+    fn insert(&mut self, quota: Quota, used: QuotaUsage) {
+        let (prefix, quota) = (Arc::<[u8]>::from(&quota.prefix[..]), Arc::new(quota));
+        let rule = if let Some(earlier) = self.rules.get(&prefix) {
+            self.high_priority_count -= usize::from(earlier.has_high_priority());
+            QuotaRule { quota, ..*earlier }
+        } else {
+            self.reparent_children(&prefix, Some(prefix.len()));
+            self.is_configured = true;
+            let parent_len = self.innermost(&prefix).map(|rule| rule.quota.prefix.len());
+            QuotaRule {
+                quota,
+                used,
+                parent_len,
+            }
+        };
+        self.high_priority_count += usize::from(rule.has_high_priority());
+        self.rules.insert(prefix, rule);
+    }
+
+    /// Sets the parent of the outermost rules below `prefix`.
+    fn reparent_children(&mut self, prefix: &[u8], parent_len: Option<usize>) {
+        let below = self
+            .rules_after(prefix)
+            .take_while(|rule| rule.quota.prefix.starts_with(prefix));
+        for child in prefixes(below.filter(|rule| rule.parent_len <= Some(prefix.len()))) {
+            self.rules[&child[..]].parent_len = parent_len;
         }
     }
 }
@@ -188,20 +237,14 @@ pub(crate) fn set(state: &mut View, quota: &Quota) -> Result<(), Refusal> {
     let is_exceeded = quota.bytes.is_some_and(|limit| usage.live_bytes > limit);
     let has_allowance = state.cluster_version() >= ClusterVersion::QUOTA_ALLOWANCE;
     let (table, prefix) = (&mut state.quotas, quota.prefix.clone());
-    match table.find(&prefix) {
-        Ok(at) => Arc::make_mut(&mut table.rules)[at].quota = quota,
-        Err(_) if table.len() >= QuotaTable::QUOTAS_MAX => return Err(Refusal::NoSpace),
-        Err(at) => {
-            let used = QuotaUsage {
-                bytes: usage.live_bytes,
-                keys: usage.keys,
-            };
-            // Rebuilt, because insertions in the middle would leave the vector unbalanced and slower to index.
-            let (before, after) = (table.used.iter().take(at), table.used.iter().skip(at));
-            table.used = before.chain([&used]).chain(after).copied().collect();
-            table.edit(|rules| rules.insert(at, QuotaRule { quota, parent: None }));
-        }
+    if table.len() >= QuotaTable::QUOTAS_MAX && table.get(&prefix).is_none() {
+        return Err(Refusal::NoSpace);
     }
+    let used = QuotaUsage {
+        bytes: usage.live_bytes,
+        keys: usage.keys,
+    };
+    table.insert(quota, used);
     if is_exceeded && has_allowance {
         table.baselines.insert(prefix, usage.live_bytes);
     } else {
@@ -213,26 +256,15 @@ pub(crate) fn set(state: &mut View, quota: &Quota) -> Result<(), Refusal> {
 /// Deletes the quota of exactly this prefix.
 pub(crate) fn delete(state: &mut View, prefix: &[u8]) -> Result<(), Refusal> {
     let table = &mut state.quotas;
-    let at = table.find(prefix).map_err(|_| Refusal::KeyNotFound)?;
-    let (before, after) = (table.used.iter().take(at), table.used.iter().skip(at + 1));
-    table.used = before.chain(after).copied().collect();
-    table.edit(|rules| drop(rules.remove(at)));
+    let rule = table.rules.remove(prefix).ok_or(Refusal::KeyNotFound)?;
+    table.high_priority_count -= usize::from(rule.has_high_priority());
+    table.reparent_children(prefix, rule.parent_len);
     table.baselines.remove(prefix);
     Ok(())
 }
 
-/// Returns the indices of the rules that apply to `key`, longest prefix first.
-fn covering<'a>(rules: &'a [QuotaRule], key: &[u8]) -> impl Iterator<Item = usize> + use<'a> {
-    std::iter::successors(innermost(rules, key), |at| rules[*at].parent)
-}
-
-/// Finds the rule with the longest prefix of `key`. Any string that sorts between a key and its prefix shares that
-/// prefix, so the result is the last rule at or before `key`, or one of that rule's ancestors.
-fn innermost(rules: &[QuotaRule], key: &[u8]) -> Option<usize> {
-    let last = rules
-        .partition_point(|rule| rule.quota.prefix[..] <= *key)
-        .checked_sub(1);
-    std::iter::successors(last, |at| rules[*at].parent).find(|at| key.starts_with(&rules[*at].quota.prefix))
+fn prefixes<'a>(rules: impl Iterator<Item = &'a QuotaRule>) -> Vec<Bytes> {
+    rules.map(|rule| rule.quota.prefix.clone()).collect()
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -251,10 +283,10 @@ impl MetadataTable for QuotaTable {
 
     fn encode(&self) -> Bytes {
         let wire = WireQuotas {
-            quotas: self.rules.iter().map(|rule| rule.quota.clone()).collect(),
+            quotas: self.iter().map(|status| status.quota.clone()).collect(),
             is_configured: self.is_configured,
             baselines: (0..)
-                .zip(self.rules.iter())
+                .zip(self.rules.values())
                 .filter_map(|(at, rule)| Some((at, *self.baselines.get(&rule.quota.prefix)?)))
                 .collect(),
         };
@@ -268,18 +300,15 @@ impl MetadataTable for QuotaTable {
             return Err(TableError::new(Self::SECTION, "the prefixes are out of order"));
         }
         let mut table = Self {
-            used: wire.quotas.iter().map(|_| QuotaUsage::default()).collect(),
             baselines: (0..)
                 .zip(&wire.quotas)
                 .filter_map(|(at, quota)| Some((quota.prefix.clone(), *wire.baselines.get(&at)?)))
                 .collect(),
             ..Self::default()
         };
-        let unlinked = wire
-            .quotas
-            .into_iter()
-            .map(|quota| QuotaRule { quota, parent: None });
-        table.edit(|rules| rules.extend(unlinked));
+        for quota in wire.quotas {
+            table.insert(quota, QuotaUsage::default());
+        }
         table.is_configured = wire.is_configured;
         Ok(table)
     }

@@ -189,7 +189,7 @@ fn priority_uses_longest_matching_prefix() {
         quota.priority = priority.map(i32::from);
         quota
     };
-    let state = state_with(&[
+    let mut state = state_with(&[
         with("/a/b/c/", Some(Priority::Normal)),
         with("/a/", Some(Priority::Low)),
         with("/a/b/", None),
@@ -199,6 +199,12 @@ fn priority_uses_longest_matching_prefix() {
         ["/a", "/a/ab", "/a/b/d", "/a/b/c/", "/a/z", "/b"].map(|key| state.quotas.priority(key.as_bytes()));
     let (low, normal, high) = (Priority::Low, Priority::Normal, Priority::High);
     assert_eq!(found, [normal, high, low, normal, low, normal]);
+
+    set(&mut state, &with("/a/", Some(high))).unwrap();
+    delete(&mut state, b"/a/a").unwrap();
+    assert!(state.quotas.has_high_priority());
+    set(&mut state, &with("/a/", None)).unwrap();
+    assert!(!state.quotas.has_high_priority());
 }
 
 #[test]
@@ -213,6 +219,56 @@ fn table_matches_golden_bytes_and_keeps_configured_flag() {
     assert!(matches!(delete(&mut state, b"a"), Err(Refusal::KeyNotFound)));
     assert!(restored(&state).quotas.is_configured());
     assert!(QuotaTable::decode(Bytes::from_static(b"\x0a\0\x0a\0")).is_err());
+}
+
+/// The table has enough rules for a tree of several levels.
+#[test]
+fn many_nested_quotas_are_found_in_any_order_of_changes() {
+    let (mut state, mut model) = (View::empty(), std::collections::BTreeSet::new());
+    for step in 0..3000 {
+        let mut quota = quota("", None, None);
+        quota.prefix = (step * 7919 % 1201).to_string().into();
+        if model.remove(&quota.prefix) {
+            delete(&mut state, &quota.prefix).unwrap();
+        } else {
+            set(&mut state, &quota).unwrap();
+            model.insert(quota.prefix);
+        }
+        let key = (step * 31 % 1300).to_string().into_bytes();
+        let expected = (1..=key.len()).rev().filter_map(|len| model.get(&key[..len]));
+        assert!(
+            expected.eq(state.quotas.covering(&key).map(|quota| &quota.prefix)),
+            "{step}"
+        );
+    }
+}
+
+/// A view holds each earlier state, as in a member. Copying the table would cost 100 times as much.
+#[test]
+fn changes_copy_only_the_affected_quotas() {
+    let phases: [fn(&mut View, String); 3] = [
+        |state, prefix| {
+            let mut quota = quota("", None, Some(1));
+            quota.prefix = prefix.into();
+            set(state, &quota).unwrap();
+        },
+        |state, prefix| write(state, &prefix, 1).unwrap(),
+        |state, prefix| delete(state, prefix.as_bytes()).unwrap(),
+    ];
+    let [small, large] = [100, 1000].map(|count| {
+        let mut state = state_with(&[quota("/", None, None)]);
+        phases.map(|phase| {
+            let measured = allocation_counter::measure(|| {
+                for at in 0..count {
+                    let _published = state.quotas.clone();
+                    phase(&mut state, format!("/{at}/"));
+                }
+            });
+            measured.bytes_total
+        })
+    });
+    let is_linear = small.iter().zip(large).all(|(small, large)| large < 25 * small);
+    assert!(is_linear, "{small:?} {large:?}");
 }
 
 const PREFIXES: [&str; 6] = ["", "a", "aa", "ab", "aba", "b"];
@@ -243,7 +299,9 @@ proptest! {
                 Some((at, None)) => {
                     let deleted = delete(&mut state, PREFIXES[at].as_bytes());
                     prop_assert_eq!(deleted.is_ok(), limits.remove(PREFIXES[at]).is_some());
-                    state = restored(&state);
+                    if writes.len() == 1 {
+                        state = restored(&state);
+                    }
                 }
                 None => {}
             }

@@ -2,8 +2,8 @@
 
 use crate::error::ApiError;
 use crate::proto::almadia_v1::ChangesRequest;
-use crate::proto::authpb::permission::Type;
 use almadia_command::Actor;
+use almadia_store::internal::may_read_some;
 use almadia_store::{AuthRefusal, RequiredPermission, View};
 
 /// The keys that a request asks for.
@@ -79,11 +79,6 @@ impl KeyInterval {
     fn contains(&self, key: &[u8]) -> bool {
         self.start[..] <= *key && self.end.as_deref().is_none_or(|end| key < end)
     }
-
-    fn overlaps(&self, other: &Self) -> bool {
-        let first = (&self.start).max(&other.start);
-        self.contains(first) && other.contains(first)
-    }
 }
 
 impl<'a> ReadAccess<'a> {
@@ -121,14 +116,9 @@ impl<'a> ReadAccess<'a> {
 
     /// Returns whether any part of `range` is readable. Uses only the permissions, so it reveals nothing about keys.
     fn may_read_some(&self, range: &KeyInterval) -> bool {
-        let auth = self.view.auth();
-        let user = self.actor.as_ref().and_then(|actor| auth.user(&actor.user));
-        let roles = user.into_iter().flat_map(|user| user.roles());
-        roles
-            .filter_map(|name| auth.role(name))
-            .flat_map(|role| role.permissions())
-            .filter(|granted| matches!(Type::try_from(granted.kind), Ok(Type::Read | Type::Readwrite)))
-            .any(|granted| KeyInterval::new(&granted.key, &granted.range_end).overlaps(range))
+        (self.actor.as_ref()).is_some_and(|actor| {
+            may_read_some(self.view.auth(), &actor.user, &range.start, range.end.as_deref())
+        })
     }
 }
 

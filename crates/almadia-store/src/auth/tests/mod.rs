@@ -1,6 +1,7 @@
 //! Tests applying user and role changes, and the resulting permissions.
 
 mod changes;
+mod growth;
 mod in_flight;
 mod rights;
 
