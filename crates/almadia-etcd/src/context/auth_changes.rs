@@ -40,7 +40,8 @@ impl<B: ApiBackend> ServiceContext<B> {
 
 async fn publish<B: ApiBackend>(backend: Weak<B>, tx: watch::Sender<AuthVersion>) {
     while let Some(version) = backend.upgrade().map(|backend| auth_version(&backend.view())) {
-        tx.send_if_modified(|known| std::mem::replace(known, version) != version);
+        // No change can end a call while authentication stays disabled.
+        tx.send_if_modified(|known| (known.1 || version.1) && std::mem::replace(known, version) != version);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,7 +1,9 @@
 //! Holds the state that the lock and campaign calls of one member share.
 
-use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard};
+use super::QueueOrder;
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -17,9 +19,52 @@ pub(crate) struct LockWaiters {
     running: watch::Sender<()>,
     /// The mod revisions of the keys that were last granted, oldest first.
     grants: Mutex<VecDeque<i64>>,
+    orders: Arc<OrdersByPrefix>,
+}
+
+type OrdersByPrefix = Mutex<BTreeMap<Bytes, Weak<SharedQueueOrder>>>;
+
+/// The order of a queue, for as long as any call on this member uses it.
+pub(crate) struct SharedQueueOrder {
+    prefix: Bytes,
+    order: Mutex<QueueOrder>,
+    orders: Arc<OrdersByPrefix>,
+}
+
+impl SharedQueueOrder {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, QueueOrder> {
+        self.order.lock().expect("no task panics while holding the order")
+    }
+}
+
+impl Drop for SharedQueueOrder {
+    fn drop(&mut self) {
+        let mut orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
+        // Another call may have replaced the entry already.
+        if orders
+            .get(&self.prefix)
+            .is_some_and(|order| order.strong_count() == 0)
+        {
+            orders.remove(&self.prefix);
+        }
+    }
 }
 
 impl LockWaiters {
+    pub(crate) fn order(&self, prefix: &Bytes) -> Arc<SharedQueueOrder> {
+        let mut orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
+        let entry = orders.entry(prefix.clone()).or_default();
+        let order = entry.upgrade().unwrap_or_else(|| {
+            Arc::new(SharedQueueOrder {
+                prefix: prefix.clone(),
+                order: Mutex::new(QueueOrder::new(prefix.clone())),
+                orders: self.orders.clone(),
+            })
+        });
+        *entry = Arc::downgrade(&order);
+        order
+    }
+
     /// Counts a waiter until the result is dropped.
     pub(crate) fn register(&self) -> watch::Receiver<()> {
         self.running.subscribe()
@@ -47,5 +92,19 @@ impl LockWaiters {
         self.grants
             .lock()
             .expect("no task panics while holding the grants")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_share_an_order_until_the_last_one_ends() {
+        let waiters = LockWaiters::default();
+        let orders = ["a/", "a/", "b/"].map(|prefix| waiters.order(&prefix.into()));
+        assert!(Arc::ptr_eq(&orders[0], &orders[1]) && !Arc::ptr_eq(&orders[0], &orders[2]));
+        drop(orders);
+        assert!(waiters.orders.lock().unwrap().is_empty());
     }
 }

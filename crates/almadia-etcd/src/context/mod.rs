@@ -14,6 +14,7 @@ mod inspection;
 mod lock_waiters;
 mod login;
 mod propose;
+mod queue_order;
 mod reads;
 mod sampling;
 
@@ -23,8 +24,9 @@ pub(crate) use caller::Caller;
 pub(crate) use guarded_backend::GuardedBackend;
 pub(crate) use guarded_watches::{CheckedDelivery, GuardedWatches, need_to_watch};
 pub(crate) use inspection::{MemberQuery, event_kind};
-pub(crate) use lock_waiters::{CLEANUP_WAIT_MAX, LockWaiters};
+pub(crate) use lock_waiters::{CLEANUP_WAIT_MAX, LockWaiters, SharedQueueOrder};
 pub(crate) use propose::{WriteError, WriteResult};
+pub(crate) use queue_order::QueueOrder;
 pub(crate) use reads::{ReadEstimate, ReadRequest};
 
 use crate::auth::LoginState;

@@ -4,19 +4,19 @@
 
 use crate::backend::ApiBackend;
 use crate::context::WriteResult;
-use crate::context::{Caller, GuardedWatches, ServiceContext, WriteError};
+use crate::context::{Caller, GuardedWatches, QueueOrder, ServiceContext, SharedQueueOrder, WriteError};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use almadia_command::{
     Compare, CompareResult, CompareTarget, DeleteRange, Kind, Operation, OperationKind, Put, Range, Revision,
-    SortOrder, SortTarget, Txn,
+    Txn,
 };
 use almadia_member::access::{AuthorizedView, Freshness, Permit};
 use almadia_store::watch::{KeyRange, Watch};
 use almadia_store::{CommandResponse, Record, RequiredPermission};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -38,6 +38,18 @@ pub(crate) struct LockQueue<B> {
     pub(super) caller: Caller,
     /// The lock or election name with a trailing slash.
     prefix: Bytes,
+    prefix_end: Bytes,
+    order: Arc<SharedQueueOrder>,
+}
+
+/// How a call writes its key. An existing key keeps its position.
+pub(super) enum QueueWrite {
+    /// Creates the key with this value, unless it exists.
+    Create(Bytes),
+    /// Creates the key or writes it again. `None` keeps its value.
+    Overwrite(Option<Bytes>),
+    /// Adds a version with the current value and lease, if the first key still has this create revision.
+    Claim(i64),
 }
 
 /// A key in a queue, as a call has last seen it.
@@ -49,7 +61,7 @@ pub(crate) struct QueuePosition {
     pub(super) value: Bytes,
     /// Whether this call has written the key's current version.
     pub(super) is_own: bool,
-    /// Whether the key is the oldest in the queue.
+    /// Whether the key is known to be the oldest in the queue.
     pub(super) is_first: bool,
     pub(super) header: pb::ResponseHeader,
 }
@@ -92,36 +104,51 @@ pub(crate) fn step(kind: OperationKind) -> Operation {
 
 impl<B: ApiBackend> LockQueue<B> {
     pub(crate) fn new(shared: &Arc<ServiceContext<B>>, caller: Caller, name: &[u8]) -> Self {
-        let mut prefix = BytesMut::with_capacity(name.len() + 1);
-        prefix.extend_from_slice(name);
-        prefix.extend_from_slice(b"/");
+        let prefix = Bytes::from([name, b"/"].concat());
         Self {
             shared: Arc::clone(shared),
             caller: shared.establish(caller),
-            prefix: prefix.freeze(),
+            order: shared.lock_waiters.order(&prefix),
+            prefix_end: almadia_store::prefix_end(&prefix).into(),
+            prefix,
         }
     }
 
-    /// Enqueues a lease. An existing key keeps its position, and is written again only with `overwrites`. This waits for
-    /// the outcome beyond the request timeout.
+    /// Writes the key of a lease, and waits for the outcome beyond the request timeout. Returns `None` if a claimed key
+    /// is gone.
     pub(super) async fn enter(
         &self,
         lease: i64,
-        value: Bytes,
-        overwrites: bool,
-    ) -> Result<QueuePosition, WriteError> {
-        let (key, bytes) = (self.key(lease), self.request_bytes(value.len()));
-        let put = step(OperationKind::Put(Put {
+        write: &QueueWrite,
+    ) -> Result<Option<QueuePosition>, WriteError> {
+        let key = self.key(lease);
+        let put = |value: Option<Bytes>, lease| Put {
             key: key.clone(),
-            value,
+            ignore_value: value.is_none(),
+            value: value.unwrap_or_default(),
+            ignore_lease: lease == 0,
             lease,
             ..Put::default()
-        }));
-        let reads = [single(&key), self.first_created()].map(|range| step(OperationKind::Range(range)));
+        };
+        let (created, success, failure) = match write {
+            QueueWrite::Create(value) => (Some(0), put(Some(value.clone()), lease), None),
+            QueueWrite::Overwrite(None) => (Some(0), put(Some(Bytes::new()), lease), Some(put(None, lease))),
+            QueueWrite::Overwrite(value) => (None, put(value.clone(), lease), None),
+            QueueWrite::Claim(created) => (Some(*created), put(None, 0), None),
+        };
+        let (bytes, always_writes) = (self.request_bytes(success.value.len()), failure.is_some());
+        let branch = |put: Option<Put>| {
+            let reads = [single(&key), self.count()].map(OperationKind::Range);
+            put.map(OperationKind::Put)
+                .into_iter()
+                .chain(reads)
+                .map(step)
+                .collect()
+        };
         let txn = Txn {
-            compares: Vec::from_iter((!overwrites).then(|| created_at(&key, 0))),
-            success: [put].into_iter().chain(reads.clone()).collect(),
-            failure: reads.into(),
+            compares: Vec::from_iter(created.map(|created| created_at(&key, created))),
+            success: branch(Some(success)),
+            failure: branch(failure),
         };
         let written = self
             .shared
@@ -130,21 +157,26 @@ impl<B: ApiBackend> LockQueue<B> {
         let CommandResponse::Txn(mut answer) = written.answer else {
             unreachable!("a transaction was answered with {:?}", written.answer);
         };
+        let is_claim = matches!(write, QueueWrite::Claim(_));
+        if is_claim && !answer.succeeded {
+            return Ok(None);
+        }
         let mut shown = || match answer.responses.pop().map(|response| response.answer) {
-            Some(CommandResponse::Range(mut range)) => range.records.pop(),
-            _ => None,
+            Some(CommandResponse::Range(range)) => range,
+            other => unreachable!("a range was answered with {other:?}"),
         };
-        let (first, own) = shown().zip(shown()).expect("the key exists in both branches");
-        Ok(QueuePosition {
+        let is_alone = shown().count == 1;
+        let own = shown().records.pop().expect("the key exists in both branches");
+        Ok(Some(QueuePosition {
             key,
             lease,
             created: own.create_revision().0,
             modified: own.mod_revision().0,
             value: Bytes::copy_from_slice(own.value()),
-            is_own: answer.succeeded,
-            is_first: first.create_revision() == own.create_revision(),
+            is_own: answer.succeeded || always_writes,
+            is_first: is_alone || is_claim,
             header: written.header,
-        })
+        }))
     }
 
     /// Renews an implicit lease for as long as this future is polled. After the response, the lease expires within its
@@ -208,46 +240,65 @@ impl<B: ApiBackend> LockQueue<B> {
         position: &mut QueuePosition,
         lost: ApiError,
     ) -> Result<Option<GuardedWatches<B>>, ApiError> {
-        let view = self.view(Freshness::Linearizable).await?;
+        let permit = self.view(Freshness::Linearizable).await?.into_permit();
+        let Some(predecessor) = self.locate(&permit, position, lost)? else {
+            return Ok(None);
+        };
+        let mut watches = GuardedWatches::new(self.shared.clone(), self.caller.clone());
+        for key in [&position.key, &predecessor] {
+            let watch = Watch {
+                range: KeyRange::new(key, &[]),
+                from: Some(Revision(position.header.revision + 1)),
+                puts: false,
+                deletes: true,
+                prev: false,
+            };
+            watches.add(permit.clone(), watch)?;
+        }
+        Ok(Some(watches))
+    }
+
+    /// Updates `position` from the member's current view. Unless it is the first, returns an older key.
+    pub(super) fn locate(
+        &self,
+        permit: &Permit,
+        position: &mut QueuePosition,
+        lost: ApiError,
+    ) -> Result<Option<Bytes>, ApiError> {
+        let (mut order, view) = self.order_and_view(permit)?;
         let (key, range_end) = (&position.key[..], &[][..]);
         view.permits(
             view.permit().actor(),
             RequiredPermission::Write { key, range_end },
         )?;
-        let own = view.range(&single(&position.key))?.records.pop();
+        let own = view
+            .range(&Range {
+                keys_only: true,
+                ..single(&position.key)
+            })?
+            .records
+            .pop();
         let own = own
             .filter(|own| own.create_revision().0 == position.created)
             .ok_or(lost)?;
+        let predecessor = order.predecessor(&view, (own.create_revision(), position.key.clone()))?;
         position.is_own &= own.mod_revision().0 == position.modified;
+        position.is_first = predecessor.is_none();
         position.header = self.shared.read_header(&view);
-        let before = Range {
-            sort_order: SortOrder::Descend as i32,
-            max_create_revision: position.created - 1,
-            ..self.first_created()
-        };
-        let Some(predecessor) = view.range(&before)?.records.pop() else {
-            position.is_first = true;
-            return Ok(None);
-        };
-        let mut watches = GuardedWatches::new(self.shared.clone(), self.caller.clone());
-        for key in [key, predecessor.key()] {
-            let watch = Watch {
-                range: KeyRange::new(key, &[]),
-                from: Some(Revision(view.revision().0 + 1)),
-                puts: false,
-                deletes: true,
-                prev: false,
-            };
-            watches.add(view.permit().clone(), watch)?;
-        }
-        Ok(Some(watches))
+        Ok(predecessor)
     }
 
     /// Returns the oldest key, by a linearizable read.
     pub(crate) async fn first(&self) -> Result<(Option<Record>, pb::ResponseHeader), ApiError> {
-        let view = self.view(Freshness::Linearizable).await?;
-        let mut found = view.range(&self.first_created())?;
-        Ok((found.records.pop(), self.shared.read_header(&view)))
+        let permit = self.view(Freshness::Linearizable).await?.into_permit();
+        let (mut order, view) = self.order_and_view(&permit)?;
+        let key = order.first(&view)?;
+        drop(order);
+        let first = match key {
+            Some(key) => view.range(&single(&key))?.records.pop(),
+            None => None,
+        };
+        Ok((first, self.shared.read_header(&view)))
     }
 
     /// Deletes a key if it still has this create revision.
@@ -273,7 +324,7 @@ impl<B: ApiBackend> LockQueue<B> {
     ) -> Result<GuardedWatches<B>, ApiError> {
         let range = match key {
             Some(key) => KeyRange::new(key, &[]),
-            None => KeyRange::new(&self.prefix, &self.prefix_end()),
+            None => KeyRange::new(&self.prefix, &self.prefix_end),
         };
         let mut watches = GuardedWatches::new(self.shared.clone(), self.caller.clone());
         let watch = Watch {
@@ -297,11 +348,29 @@ impl<B: ApiBackend> LockQueue<B> {
     }
 
     async fn view(&self, freshness: Freshness) -> Result<AuthorizedView, ApiError> {
-        let need = RequiredPermission::Read {
+        self.shared
+            .authorize(&self.caller, freshness, self.need_to_read())
+            .await
+    }
+
+    /// Loads the view last, because an older one may have keys that the order has already forgotten.
+    fn order_and_view(
+        &self,
+        permit: &Permit,
+    ) -> Result<(MutexGuard<'_, QueueOrder>, AuthorizedView), ApiError> {
+        let order = self.order.lock();
+        Ok((
+            order,
+            self.shared
+                .reauthorize(&self.caller, permit, self.need_to_read())?,
+        ))
+    }
+
+    fn need_to_read(&self) -> RequiredPermission<'_> {
+        RequiredPermission::Read {
             key: &self.prefix,
-            range_end: &self.prefix_end(),
-        };
-        self.shared.authorize(&self.caller, freshness, need).await
+            range_end: &self.prefix_end,
+        }
     }
 
     fn request_bytes(&self, value_bytes: usize) -> usize {
@@ -315,22 +384,11 @@ impl<B: ApiBackend> LockQueue<B> {
         [self.prefix.as_ref(), id.as_bytes()].concat().into()
     }
 
-    /// Returns the range end for the prefix, which ends with a slash.
-    fn prefix_end(&self) -> Bytes {
-        let mut end = self.prefix.to_vec();
-        if let Some(last) = end.last_mut() {
-            *last += 1;
-        }
-        end.into()
-    }
-
-    fn first_created(&self) -> Range {
+    fn count(&self) -> Range {
         Range {
             key: self.prefix.clone(),
-            range_end: self.prefix_end(),
-            sort_order: SortOrder::Ascend as i32,
-            sort_target: SortTarget::Create as i32,
-            limit: 1,
+            range_end: self.prefix_end.clone(),
+            count_only: true,
             ..Range::default()
         }
     }

@@ -2,8 +2,9 @@
 //!
 //! A client may repeat its call on another member while the first member is still trying to delete the key. The key
 //! therefore belongs to the call that wrote it last: a call succeeds only with its own version, and deletes no other.
+//! If the key was written while the call waited, the call claims it with a version that has the same value and lease.
 
-use super::queue::{LockQueue, QueuePosition, created_at, delete_if, service_status};
+use super::queue::{LockQueue, QueuePosition, QueueWrite, created_at, delete_if, service_status};
 use crate::backend::ApiBackend;
 use crate::context::{CLEANUP_WAIT_MAX, WriteError};
 use crate::error::ApiError;
@@ -112,31 +113,24 @@ impl<B: ApiBackend> LockWaiter<B> {
                 ..LeaseRevoke::default()
             }));
         }
+        let value = self.request.value.clone();
         let mut position = self
-            .enter(lease, self.request.value.clone().unwrap_or_default(), false)
+            .enter(lease, QueueWrite::Create(value.clone().unwrap_or_default()))
             .await?;
         let entered = position.header;
-        let value = self
-            .request
-            .value
-            .clone()
-            .unwrap_or_else(|| position.value.clone());
         // As in etcd, a holder that repeats its call creates no revision.
         let waiters = &self.queue.shared().lock_waiters;
         if !position.is_own
             && position.is_first
-            && position.value == value
+            && value.as_ref().is_none_or(|value| position.value == value)
             && waiters.was_granted(position.modified)
         {
             return Ok(LockGrant { position, entered });
         }
-        loop {
-            if !position.is_own {
-                position = self.enter(lease, value.clone(), true).await?;
-            }
-            if position.is_first {
-                return Ok(LockGrant { position, entered });
-            }
+        if !position.is_own {
+            position = self.enter(lease, QueueWrite::Overwrite(value)).await?;
+        }
+        if !position.is_first {
             tokio::select! {
                 turn = self.queue.wait_for_turn(&mut position, self.request.lost) => turn?,
                 error = self.queue.shared().cut(self.request.wants_leader) => return Err(error.into()),
@@ -144,20 +138,19 @@ impl<B: ApiBackend> LockWaiter<B> {
                 never = self.queue.keep_session(lease), if is_implicit => match never {},
             }
         }
+        if !position.is_own {
+            position = self.enter(lease, QueueWrite::Claim(position.created)).await?;
+        }
+        Ok(LockGrant { position, entered })
     }
 
     /// Writes the key. At the request timeout the client gets an error, but the write may still be applied, so the task
     /// keeps waiting for its outcome.
-    async fn enter(
-        &mut self,
-        lease: i64,
-        value: Bytes,
-        overwrites: bool,
-    ) -> Result<QueuePosition, WriteError> {
+    async fn enter(&mut self, lease: i64, write: QueueWrite) -> Result<QueuePosition, WriteError> {
         if self.client.is_gone() {
             return Err(ApiError::TimedOut.into());
         }
-        let mut entering = pin!(self.queue.enter(lease, value, overwrites));
+        let mut entering = pin!(self.queue.enter(lease, &write));
         let position = match timeout(self.queue.shared().config.request_timeout, &mut entering).await {
             Ok(entered) => entered?,
             Err(_) => {
@@ -165,8 +158,19 @@ impl<B: ApiBackend> LockWaiter<B> {
                 entering.await?
             }
         };
+        let mut position = position.ok_or(self.request.lost)?;
+        let is_new = position.is_own && position.created == position.modified;
+        if !is_new && !position.is_first {
+            let permit = self.queue.read_permit().await?;
+            // A key that is already gone is created by the next write, or reported by the wait.
+            if let Err(error) = self.queue.locate(&permit, &mut position, self.request.lost)
+                && error != self.request.lost
+            {
+                return Err(error.into());
+            }
+        }
         // An earlier call may hold the lock with a key that already existed and is the first.
-        let may_be_held = position.is_first && position.created != position.modified;
+        let may_be_held = position.is_first && !is_new;
         if self.request.lease != 0 && position.is_own && !may_be_held {
             self.cleanup = Some(Kind::Txn(delete_if(Compare {
                 target: Some(CompareTarget::ModRevision(position.modified)),

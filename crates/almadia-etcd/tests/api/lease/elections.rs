@@ -281,3 +281,35 @@ async fn campaign_fails_if_lease_ends_while_waiting() {
     stage.resign(Some(leader_key(2, 5))).await;
     assert_eq!(outcome(second).await, "campaign: Unknown election: not leader");
 }
+
+#[tokio::test]
+async fn waiting_campaign_keeps_the_value_of_a_later_call() {
+    let scenario = async |stage: &mut ScenarioContext| {
+        for lease in [5, 6] {
+            stage.grant(lease, 100).await;
+        }
+        stage.campaign(5, "other").await;
+        let calls = [stage.stand(6, "oldest").await, stage.stand(6, "older").await];
+        let written = async { while stage.look().await.0 < 4 {} };
+        tokio::time::timeout(PATIENCE, written)
+            .await
+            .expect("both calls write the key");
+        stage.proclaim(Some(leader_key(3, 6)), "new").await;
+        stage.resign(Some(leader_key(2, 5))).await;
+        for call in calls {
+            assert!(
+                call.await
+                    .expect("the call ends")
+                    .starts_with("campaign: e e/6 3 6,")
+            );
+        }
+        let leader = stage.election.leader(LeaderRequest { name: "e".into() }).await;
+        stage.heard = vec![told(leader, |leader| text(&leader.kv.unwrap_or_default().value))];
+    };
+    play(
+        "waiting_campaign_keeps_the_value_of_a_later_call",
+        scenario,
+        &["new"],
+    )
+    .await;
+}

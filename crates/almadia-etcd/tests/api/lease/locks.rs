@@ -151,6 +151,39 @@ async fn lock_fails_if_lease_ends_while_waiting() {
     play("lock_fails_if_lease_ends_while_waiting", scenario, &expected).await;
 }
 
+#[tokio::test]
+async fn grant_keeps_value_and_lease_of_a_later_put() {
+    let scenario = async |stage: &mut ScenarioContext| {
+        for lease in [5, 6, 7] {
+            stage.grant(lease, 100).await;
+        }
+        stage.lock("l", 5).await;
+        let waiting = stage.queue_up("l", 6).await;
+        stage.put("l/6", 7).await;
+        stage.unlock("l/5").await;
+        assert!(outcome(waiting).await.starts_with("lock: l/6,"));
+        let request = pb::RangeRequest {
+            key: "l/6".into(),
+            ..Default::default()
+        };
+        let kv = stage
+            .kv
+            .range(request)
+            .await
+            .expect("the key is read")
+            .into_inner()
+            .kvs
+            .remove(0);
+        stage.heard = vec![format!("{} with lease {}", text(&kv.value), kv.lease)];
+    };
+    play(
+        "grant_keeps_value_and_lease_of_a_later_put",
+        scenario,
+        &["v with lease 7"],
+    )
+    .await;
+}
+
 /// The deletion creates a revision, and other clients keep waiting.
 #[tokio::test]
 async fn disconnected_waiter_key_is_deleted() {
