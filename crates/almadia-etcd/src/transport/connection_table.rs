@@ -48,6 +48,8 @@ struct OpenConnections {
     past: (u64, u64),
     /// The connections of each [`ConnectionClass`], keyed by connection ID.
     pools: [BTreeMap<u64, Entry>; 3],
+    /// The idle times and IDs from each pool's last scan, longest idle last. One scan thus serves many evictions.
+    idle: [Vec<(u64, u64)>; 3],
 }
 
 #[derive(Debug)]
@@ -160,11 +162,7 @@ impl OpenConnections {
     /// Closes the connection that has been idle longest; returns false if all are busy. The entry is removed
     /// immediately, so that one new connection cannot evict two.
     fn evict(&mut self, pool: ConnectionClass) -> bool {
-        let idle = self.pools[pool as usize]
-            .iter()
-            .filter(|(_, entry)| !entry.activity.seen().is_working);
-        let longest = idle.min_by_key(|(_, entry)| entry.quiet_since_ms.load(Ordering::Relaxed));
-        let Some(number) = longest.map(|(number, _)| *number) else {
+        let Some(number) = self.longest_idle(pool) else {
             return false;
         };
         if let Some(entry) = self.pools[pool as usize].remove(&number) {
@@ -172,6 +170,25 @@ impl OpenConnections {
             entry.activity.end(CloseReason::Evicted);
         }
         true
+    }
+
+    fn longest_idle(&mut self, pool: ConnectionClass) -> Option<u64> {
+        let (entries, idle) = (&self.pools[pool as usize], &mut self.idle[pool as usize]);
+        let idle_since = |entry: &Entry| {
+            (!entry.activity.seen().is_working).then(|| entry.quiet_since_ms.load(Ordering::Relaxed))
+        };
+        while let Some((since, number)) = idle.pop() {
+            if entries.get(&number).and_then(idle_since) == Some(since) {
+                return Some(number);
+            }
+        }
+        idle.extend(
+            entries
+                .iter()
+                .filter_map(|(number, entry)| Some((idle_since(entry)?, *number))),
+        );
+        idle.sort_unstable_by(|one, other| other.cmp(one));
+        idle.pop().map(|(_, number)| number)
     }
 
     /// Adds a closed connection's traffic to the totals.
@@ -270,5 +287,17 @@ mod tests {
         drop(newcomer);
         assert_eq!(table.bytes(), (0, 7), "what is over counts, too");
         assert_eq!(metrics.connections.get(), 0);
+    }
+
+    #[test]
+    fn one_scan_serves_many_evictions_but_spares_a_connection_that_became_busy() {
+        let table = table(100);
+        let enter = |_| table.enter(ConnectionClass::Clients, None).unwrap();
+        let mut slots = Vec::from_iter((0..101).map(enter));
+        let _request = slots[1].activity().in_flight().begin();
+        slots.extend((0..50).map(enter));
+        let open = table.0.open.lock().unwrap();
+        assert_eq!(Vec::from_iter(open.pools[0].keys().take(2)), [&1, &52]);
+        assert_eq!(open.idle[0].len(), 48, "the rest of the first scan");
     }
 }
