@@ -14,6 +14,7 @@ use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
 use super::global::Address;
 use super::output::{Report, format_time};
+use super::quota::CONFLICTS_MAX;
 use super::usage_output::{bytes, explain, name, named};
 
 const ERASED: &str = "erased the retained history; each member now removes its files\n";
@@ -162,23 +163,42 @@ pub async fn run(command: &RetentionCommand, cluster: &Cluster) -> Result<Report
 }
 
 async fn execute(command: &RetentionCommand, cluster: &Cluster) -> Result<RetentionStatus, CommandError> {
-    let request = match command {
-        RetentionCommand::Status => return status(cluster).await,
-        RetentionCommand::Set(arguments) => {
-            let status = status(cluster).await?;
-            arguments.check(&status)?;
-            message!(RetentionSetRequest {
-                policy: Some(arguments.merge_into(status.policy.unwrap_or_default())),
-                erase: arguments.erase,
-            })
+    match command {
+        RetentionCommand::Status => status(cluster).await,
+        RetentionCommand::Set(arguments) => merge(cluster, arguments).await,
+        RetentionCommand::Erase { yes: true } => {
+            set(cluster, message!(RetentionSetRequest { erase: true })).await
         }
-        RetentionCommand::Erase { yes: true } => message!(RetentionSetRequest { erase: true }),
-        RetentionCommand::Erase { yes: false } => {
-            return Err(CommandError::usage(
-                "after an erasure, compacted changes can no longer be undone; confirm it with --yes",
-            ));
+        RetentionCommand::Erase { yes: false } => Err(CommandError::usage(
+            "after an erasure, compacted changes can no longer be undone; confirm it with --yes",
+        )),
+    }
+}
+
+/// Changes the given settings, and starts over if another client has changed the policy meanwhile.
+async fn merge(
+    cluster: &Cluster,
+    arguments: &RetentionSetArguments,
+) -> Result<RetentionStatus, CommandError> {
+    let mut status = status(cluster).await?;
+    for _ in 0..CONFLICTS_MAX {
+        arguments.check(&status)?;
+        let request = message!(RetentionSetRequest {
+            policy: Some(arguments.merge_into(status.policy.clone().unwrap_or_default())),
+            erase: arguments.erase,
+            expected: status.policy,
+        });
+        status = set(cluster, request).await?;
+        if !status.conflict {
+            return Ok(status);
         }
-    };
+    }
+    Err(CommandError::failed(
+        "other clients keep changing the policy; try again",
+    ))
+}
+
+async fn set(cluster: &Cluster, request: RetentionSetRequest) -> Result<RetentionStatus, CommandError> {
     let response = cluster.ask(RetryPolicy::OnlyIfNotCarriedOut, request, RetentionClient::set);
     Ok(response.await?.into_inner())
 }

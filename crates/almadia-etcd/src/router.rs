@@ -35,6 +35,7 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
+use tonic::metadata::MetadataMap;
 
 /// Maximum time that a request waits for the member to start.
 const START_MAX: Duration = Duration::from_secs(5);
@@ -330,7 +331,10 @@ fn begin<B: ApiBackend>(
     let is_stream = method.is_some_and(MethodMetrics::is_stream);
     let noted = shared.metrics.note_version(&parts.headers, is_stream);
     let call = noted.and_then(|()| {
-        let call = Call::new(&parts.headers, &parts.extensions, body);
+        let mut call = Call::new(&parts.headers, &parts.extensions, body);
+        if parts.uri.path() == "/almadia.v1.Quotas/List" {
+            call.metadata = Some(Box::new(MetadataMap::from_headers(parts.headers.clone())));
+        }
         let slot = match is_stream {
             true => shared.admit_stream(&call.caller())?,
             false => None,

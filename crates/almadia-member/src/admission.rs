@@ -11,7 +11,7 @@ mod writes;
 use crate::gate::{AdmissionState, CheckpointFailure, Restriction, WriteAccess, WriteGate};
 use crate::request_error::{RequestError, Shortage};
 use almadia_command::planted::Mutant;
-use almadia_command::{Command, Entry, Kind, Priority, Proposal};
+use almadia_command::{Command, Entry, Kind, Priority, Proposal, Term};
 use almadia_metrics::{Counter, MetricsWriter};
 use almadia_store::{Growth, RequiredPermission, View};
 use bytes::Bytes;
@@ -40,6 +40,8 @@ pub(crate) struct WriteClass {
     pub(crate) produced_bytes: u64,
     /// Whether the command copies stored values, which may grow while it is queued.
     pub(crate) copies_values: bool,
+    /// The only term in which the command may be proposed, if it depends on a read in that term.
+    pub(crate) term: Option<Term>,
 }
 
 /// A member's admission control state: the free space check and the rate limiters.

@@ -12,6 +12,7 @@ use crate::membership::change_service::ChangeService;
 use crate::membership::reconcile::ClusterStatus;
 use crate::membership::request::{ChangeRequest, ChangeResponse};
 use crate::overview::{Report, ReportOptions};
+use crate::settings::{SettingChange, SettingResponse, SettingService};
 use almadia_command::{LeaseId, MemberId};
 use almadia_consensus::Consensus;
 use almadia_store::disk::{HistoryChunk, HistoryChunkRequest};
@@ -28,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 pub struct LeaderRequest {
     #[prost(
         oneof = "LeaderRequestKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 34, 40, 41, 42, 50"
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 34, 40, 41, 42, 50, 60"
     )]
     pub kind: Option<LeaderRequestKind>,
 }
@@ -84,6 +85,9 @@ pub enum LeaderRequestKind {
     /// List the members that cannot write checkpoints or their WAL. Older releases send an empty response.
     #[prost(bool, tag = "50")]
     UnableToWrite(bool),
+    /// Change a quota or the retention policy. Older releases respond with the cluster status.
+    #[prost(message, tag = "60")]
+    ChangeSetting(Box<SettingChange>),
 }
 
 /// The hash of a member's state at a compaction.
@@ -141,7 +145,7 @@ pub struct LeaseTtl {
 pub struct LeaderResponse {
     #[prost(
         oneof = "LeaderResponseKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 34, 40, 41, 42, 50"
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 34, 40, 41, 42, 50, 60"
     )]
     pub kind: Option<LeaderResponseKind>,
 }
@@ -197,6 +201,9 @@ pub enum LeaderResponseKind {
     /// See [`LeaderRequestKind::UnableToWrite`].
     #[prost(message, tag = "50")]
     UnableToWrite(MemberIds),
+    /// See [`LeaderRequestKind::ChangeSetting`].
+    #[prost(message, tag = "60")]
+    SettingChanged(SettingResponse),
 }
 
 impl From<LeaderRequestKind> for LeaderRequest {
@@ -208,7 +215,13 @@ impl From<LeaderRequestKind> for LeaderRequest {
 impl LeaderRequest {
     /// Encodes the request.
     pub fn encode_bytes(&self) -> Bytes {
-        self.encode_to_vec().into()
+        let mut bytes = Vec::new();
+        // A decoder keeps the last kind that it knows. An empty response would not tell an older leader from a follower.
+        if matches!(self.kind, Some(LeaderRequestKind::ChangeSetting(_))) {
+            LeaderRequestKind::ClusterStatus(true).encode(&mut bytes);
+        }
+        self.encode(&mut bytes).expect("a vector grows as needed");
+        bytes.into()
     }
 }
 
@@ -240,6 +253,7 @@ pub struct LeaderService {
     lessor: Lessor,
     hash_checker: HashChecker,
     change_service: ChangeService,
+    pub(crate) settings: SettingService,
 }
 
 impl LeaderService {
@@ -249,12 +263,14 @@ impl LeaderService {
         lessor: Lessor,
         hash_checker: HashChecker,
         change_service: ChangeService,
+        settings: SettingService,
     ) -> Self {
         Self {
             consensus,
             lessor,
             hash_checker,
             change_service,
+            settings,
         }
     }
 
@@ -302,6 +318,9 @@ impl LeaderService {
             | LeaderRequestKind::CommandsVersion(_) => return None,
             LeaderRequestKind::Membership(request) => {
                 LeaderResponseKind::Membership(self.change_service.answer(&request).await?)
+            }
+            LeaderRequestKind::ChangeSetting(change) => {
+                LeaderResponseKind::SettingChanged(self.settings.answer(*change).await?)
             }
             LeaderRequestKind::KeepAlive(LeaseIds { leases }) => {
                 let ttls = self.lessor.keep_alive(&leases).await?;

@@ -35,6 +35,7 @@ mod reads;
 mod released;
 mod request_error;
 mod retained_history;
+mod settings;
 mod start;
 mod storage;
 mod versions;
@@ -67,6 +68,7 @@ pub mod internal {
     pub use crate::membership::change_client::{MembershipChange, change_membership};
     pub use crate::propose::propose;
     pub use crate::request_error::{RequestError, Shortage};
+    pub use crate::settings::{ExpectedSetting, SettingChange, change_setting};
     pub use almadia_disk::Space;
     pub use almadia_disk::internal::VolumePlan;
 }

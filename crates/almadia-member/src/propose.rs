@@ -71,7 +71,7 @@ fn is_nested(txn: &Txn) -> bool {
 }
 
 /// Holds back an entry that overlaps a pending deletion, because in the log all other writes would wait with it.
-async fn wait_for_deletion(member: &Member, entry: &Entry) {
+pub(crate) async fn wait_for_deletion(member: &Member, entry: &Entry) {
     let started_at = tokio::time::Instant::now();
     while started_at.elapsed() < DELETION_WAIT_MAX && member.view().overlaps_pending_deletion(entry) {
         tokio::time::sleep(DELETION_WAIT_MAX / 200).await;

@@ -142,7 +142,7 @@ impl Proposer {
                 self.wait_for_change().await?;
                 continue;
             }
-            self.reject_late(&mut batch);
+            self.reject_late(standing.term, &mut batch);
             let backlog_bytes = batch
                 .iter()
                 .map(QueuedCommand::charged_bytes)
@@ -260,12 +260,15 @@ impl Proposer {
         capacity
     }
 
-    /// Removes the commands that no longer fit, and tells their callers why.
-    fn reject_late(&self, batch: &mut Batch) {
+    /// Removes the commands that no longer fit or have missed their term, and tells their callers why.
+    fn reject_late(&self, term: Term, batch: &mut Batch) {
         let admission = &self.inbox.admission;
         let (state, view, mut errors) = (admission.gate().state(), self.consensus.view(), Vec::new());
         let rejected = Vec::from_iter(batch.extract_if(.., |QueuedCommand { command, .. }| {
-            let admitted = admission.admit_dequeued(&state, &command.bytes, command.class, &view);
+            let admitted = match command.class.term {
+                Some(required) if required != term => Err(RequestError::NoLeader),
+                _ => admission.admit_dequeued(&state, &command.bytes, command.class, &view),
+            };
             admitted.map_err(|error| errors.push(error)).is_err()
         }));
         for (queued, error) in rejected.into_iter().zip(errors) {

@@ -21,6 +21,7 @@ use crate::membership::own::OwnMembership;
 use crate::overview;
 use crate::proposer::{self, ProposalQueue};
 use crate::reads::ReadQueue;
+use crate::settings::SettingService;
 use crate::storage::MemberStorage;
 use almadia_command::{ClusterId, MemberId};
 use almadia_consensus::{
@@ -102,6 +103,7 @@ impl LeaderServices {
             lessor,
             hash_checker.clone(),
             change_service.clone(),
+            SettingService::new(consensus.clone(), proposals.clone()),
         );
         let leader_client = LeaderClient {
             consensus: consensus.clone(),

@@ -1,3 +1,6 @@
 //! Exports items for the other crates of this workspace, without a compatibility promise.
 
 pub use crate::error_text::{ServerError, failure_cause, unexpected_member_name};
+
+/// Request metadata that limits `Quotas.List` to one prefix. A field would take `Copy` from the released message.
+pub const QUOTA_PREFIX: &str = "almadia-quota-prefix-bin";

@@ -12,13 +12,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use almadia_proto::almadia_v1::quotas_client::QuotasClient;
-use almadia_proto::almadia_v1::{Quota, QuotaDeleteRequest, QuotaListRequest, QuotaSetRequest, QuotaStatus};
+use almadia_proto::almadia_v1::{
+    Quota, QuotaDeleteRequest, QuotaListRequest, QuotaSetRequest, QuotaSetResponse, QuotaStatus,
+};
+use almadia_proto::internal::QUOTA_PREFIX;
 use almadia_proto::message;
 use almadia_proto::quota_preset::{self, KUBERNETES_PREFIX};
 use bytes::Bytes;
 use tonic::Code;
+use tonic::metadata::MetadataValue;
 
-use super::cluster::{Cluster, RetryPolicy};
+use super::cluster::{Cluster, RetryPolicy, Service, request};
 use super::error::CommandError;
 use super::output::Report;
 use super::usage_output::explain;
@@ -26,6 +30,12 @@ use limits::QuotaLimitArguments;
 
 /// Maximum size of a quota file. Larger files are rejected.
 const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// Number of times that another client may change a setting first, before a command fails.
+pub(crate) const CONFLICTS_MAX: usize = 1000;
+
+/// Maximum length of a prefix in the metadata. No quota has a longer one.
+const PREFIX_BYTES_MAX: usize = 1024;
 
 /// Retry interval of `quota apply` while the cluster version is too low.
 const VERSION_PAUSE: Duration = Duration::from_millis(250);
@@ -113,12 +123,8 @@ async fn execute(command: &QuotaCommand, cluster: &Cluster) -> Result<Report, Co
     let bytes = |prefix: &OsString| Bytes::copy_from_slice(prefix.as_bytes());
     match command {
         QuotaCommand::Set(QuotaSetArguments { prefix, limits }) => {
-            merge(
-                cluster,
-                vec![(bytes(prefix), limits.clone())],
-                QuotaLimitArguments::merge_into,
-            )
-            .await
+            let status = merge(cluster, bytes(prefix), |quota| limits.merge_into(quota)).await?;
+            Ok(render::quotas(&[status]))
         }
         QuotaCommand::List => Ok(render::quotas(&Vec::from_iter(
             list(cluster).await?.into_values(),
@@ -128,33 +134,43 @@ async fn execute(command: &QuotaCommand, cluster: &Cluster) -> Result<Report, Co
             Ok(render::deleted(prefix.as_bytes()))
         }
         QuotaCommand::Preset { prefix, .. } => {
-            let preset = quota_preset::kubernetes(prefix);
-            let changes = preset
-                .iter()
-                .map(|quota| (quota.prefix.clone(), QuotaLimitArguments::of(quota)));
-            merge(cluster, changes.collect(), QuotaLimitArguments::fill_in).await
+            let mut statuses = Vec::new();
+            for preset in quota_preset::kubernetes(prefix) {
+                let limits = QuotaLimitArguments::of(&preset);
+                statuses.push(merge(cluster, preset.prefix, |quota| limits.fill_in(quota)).await?);
+            }
+            Ok(render::quotas(&statuses))
         }
         QuotaCommand::Apply { file, prune } => apply(cluster, read_file(file)?, *prune).await,
     }
 }
 
-/// Updates the specified limits of each prefix, preserving its other limits.
+/// Changes some limits of a quota, and starts over if another client has changed the quota meanwhile.
 async fn merge(
     cluster: &Cluster,
-    changes: Vec<(Bytes, QuotaLimitArguments)>,
-    combine: fn(&QuotaLimitArguments, Quota) -> Quota,
-) -> Result<Report, CommandError> {
-    let mut existing = list(cluster).await?;
-    let mut statuses = Vec::new();
-    for (prefix, limits) in changes {
-        let current = existing.remove(&prefix);
-        let before = current.as_ref().and_then(|status| status.quota.clone());
-        let quota = combine(&limits, before.unwrap_or_else(|| message!(Quota { prefix })));
+    prefix: Bytes,
+    change: impl Fn(Quota) -> Quota,
+) -> Result<QuotaStatus, CommandError> {
+    let mut current = get(cluster, &prefix).await?;
+    let unlimited = message!(Quota { prefix });
+    for _ in 0..CONFLICTS_MAX {
+        let before = current
+            .as_ref()
+            .and_then(|status| status.quota.as_ref())
+            .unwrap_or(&unlimited)
+            .clone();
+        let quota = change(before.clone());
         // An exceeded quota is written even if it is unchanged, because that grants another allowance.
-        let current = current.filter(|status| quota.bytes.is_none_or(|limit| status.used_bytes <= limit));
-        statuses.push(set(cluster, quota, current.as_ref()).await?);
+        current.take_if(|status| quota.bytes.is_some_and(|limit| status.used_bytes > limit));
+        let response = set(cluster, quota, current, Some(before)).await?;
+        if !response.conflict {
+            return Ok(response.status.unwrap_or_default());
+        }
+        current = response.status;
     }
-    Ok(render::quotas(&statuses))
+    Err(CommandError::failed(
+        "other clients keep changing the quota; try again",
+    ))
 }
 
 /// Replaces the declared quotas. It runs right after an installation or upgrade, so it waits for the cluster version.
@@ -183,7 +199,11 @@ async fn apply_once(
     let mut existing = list(cluster).await?;
     let mut statuses = Vec::new();
     for (prefix, quota) in declared {
-        statuses.push(set(cluster, quota.clone(), existing.remove(prefix).as_ref()).await?);
+        statuses.extend(
+            set(cluster, quota.clone(), existing.remove(prefix), None)
+                .await?
+                .status,
+        );
     }
     let pruned = Vec::from_iter(existing.into_keys().filter(|_| prune));
     for prefix in &pruned {
@@ -224,18 +244,32 @@ pub(crate) async fn list(cluster: &Cluster) -> Result<BTreeMap<Bytes, QuotaStatu
         .collect())
 }
 
+async fn get(cluster: &Cluster, prefix: &[u8]) -> Result<Option<QuotaStatus>, CommandError> {
+    let selected = &MetadataValue::from_bytes(&prefix[..prefix.len().min(PREFIX_BYTES_MAX)]);
+    let response = cluster.call(RetryPolicy::Freely, |connection| async move {
+        let mut request = request(QuotaListRequest::default());
+        request.metadata_mut().insert_bin(QUOTA_PREFIX, selected.clone());
+        QuotasClient::on(connection).list(request).await
+    });
+    // Earlier releases return all quotas.
+    let mut statuses = response.await?.into_inner().quotas.into_iter();
+    Ok(statuses.find(|status| status.quota.as_ref().is_some_and(|quota| quota.prefix == prefix)))
+}
+
 /// Sets a quota, unless `current` already contains an identical one.
 async fn set(
     cluster: &Cluster,
     quota: Quota,
-    current: Option<&QuotaStatus>,
-) -> Result<QuotaStatus, CommandError> {
-    if let Some(current) = current.filter(|current| current.quota.as_ref() == Some(&quota)) {
-        return Ok(current.clone());
+    current: Option<QuotaStatus>,
+    expected: Option<Quota>,
+) -> Result<QuotaSetResponse, CommandError> {
+    let quota = Some(quota);
+    if current.as_ref().is_some_and(|current| current.quota == quota) {
+        return Ok(message!(QuotaSetResponse { status: current }));
     }
-    let request = message!(QuotaSetRequest { quota: Some(quota) });
+    let request = message!(QuotaSetRequest { quota, expected });
     let response = cluster.ask(RetryPolicy::OnlyIfNotCarriedOut, request, QuotasClient::set);
-    Ok(response.await?.into_inner().status.unwrap_or_default())
+    Ok(response.await?.into_inner())
 }
 
 async fn delete(cluster: &Cluster, prefix: Bytes) -> Result<(), CommandError> {

@@ -4,7 +4,7 @@ use super::{ClusterMonitor, Identity};
 use almadia_command::{Entry, LeaseId, LogIndex, MemberId};
 use almadia_member::access::LeaderAuth;
 use almadia_member::backup::{Backup, UnconfirmedSnapshot};
-use almadia_member::internal::{MembershipChange, RequestError};
+use almadia_member::internal::{MembershipChange, RequestError, SettingChange};
 use almadia_member::log_dump::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
 use almadia_member::overview::{MemberInspector, ProcessStatsSource};
@@ -36,6 +36,11 @@ pub trait ApiBackend: Send + Sync + 'static {
         client: ClientId,
         timeout: Option<Duration>,
     ) -> impl Future<Output = Result<AppliedCommand, RequestError>> + Send;
+    /// See [`almadia_member::internal::change_setting`].
+    fn change_setting(
+        &self,
+        change: SettingChange,
+    ) -> impl Future<Output = Result<Option<AppliedCommand>, RequestError>> + Send;
     fn count_quota_rejection(&self);
     /// Returns the request timeout, if proposals and read barriers enforce it themselves.
     fn request_limit(&self) -> Option<Duration>;

@@ -5,7 +5,9 @@ use super::{ClusterMonitor, Identity, Member};
 use almadia_command::{Entry, LeaseId, LogIndex, MemberId};
 use almadia_member::access::LeaderAuth;
 use almadia_member::backup::{Backup, UnconfirmedSnapshot};
-use almadia_member::internal::{MembershipChange, RequestError, change_membership, propose};
+use almadia_member::internal::{
+    MembershipChange, RequestError, SettingChange, change_membership, change_setting, propose,
+};
 use almadia_member::log_dump::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
 use almadia_member::overview::{MemberInspector, ProcessStatsSource};
@@ -78,6 +80,10 @@ impl ApiBackend for MemberBackend {
         timeout: Option<Duration>,
     ) -> impl Future<Output = Result<AppliedCommand, RequestError>> + Send {
         propose(&self.0, entry, client, timeout)
+    }
+
+    async fn change_setting(&self, change: SettingChange) -> Result<Option<AppliedCommand>, RequestError> {
+        change_setting(&self.0, change).await
     }
 
     fn request_limit(&self) -> Option<Duration> {

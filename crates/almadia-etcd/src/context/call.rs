@@ -18,6 +18,7 @@ use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{self, HeaderName};
+use tonic::metadata::MetadataMap;
 
 /// Request metadata that makes the call fail if the member has no leader.
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
@@ -31,6 +32,8 @@ pub(crate) struct Call {
     wants_leader: bool,
     wants_position: bool,
     is_from_backup_job: bool,
+    /// All metadata, which the router keeps only for the methods that read it.
+    pub(crate) metadata: Option<Box<MetadataMap>>,
 }
 
 impl Call {
@@ -44,6 +47,7 @@ impl Call {
             wants_leader: headers.get(HAS_LEADER).is_some_and(|value| value == "true"),
             wants_position: position::is_asked_for(headers),
             is_from_backup_job: headers.contains_key(const { HeaderName::from_static(BACKUP_JOB) }),
+            metadata: None,
         }
     }
 

@@ -10,7 +10,7 @@ use crate::transport::client_connection::Principal;
 use almadia_command::{Actor, ClusterVersion, Command, Control, ControlKind, Entry, Kind};
 use almadia_member::ClientId;
 use almadia_member::access::Freshness;
-use almadia_member::internal::RequestError;
+use almadia_member::internal::{ExpectedSetting, RequestError, SettingChange};
 use almadia_store::{AuthRefusal, CommandResponse, Refusal};
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -149,8 +149,14 @@ impl<B: ApiBackend> ServiceContext<B> {
         Ok(applied.outcome.result.map(drop).map_err(ApiError::from)?)
     }
 
-    /// Proposes a control command, which requires the `root` role.
-    pub(crate) async fn control(&self, caller: &Caller, kind: ControlKind) -> Result<WriteResult, Status> {
+    /// Proposes a control command, which requires the `root` role. Returns `None` if the setting has another value
+    /// than `expected`.
+    pub(crate) async fn control(
+        &self,
+        caller: &Caller,
+        kind: ControlKind,
+        expected: Option<ExpectedSetting>,
+    ) -> Result<Option<Position>, Status> {
         self.root_permit(caller, Freshness::Local).await?;
         // A member of an earlier release would stop at the entry, so it must not enter the log.
         let required = match kind {
@@ -163,9 +169,22 @@ impl<B: ApiBackend> ServiceContext<B> {
                 "almadia: this request requires cluster version {required}, but the cluster is at version {version}; upgrade all members and remove --max-cluster-version"
             )));
         }
-        Ok(self
-            .write_entry(caller, Control::from(kind).into(), 0, false)
-            .await?)
+        let actor = self.confirmed_actor(caller).await?;
+        let mut entry =
+            Entry::from(Control::from(kind)).with_author(caller.principal(actor.as_ref()).author.clone());
+        entry.command.actor = actor;
+        let changed = pin!(
+            self.backend
+                .unchecked
+                .change_setting(SettingChange { entry, expected })
+        );
+        let changed = self.within_timeout(changed, RequestError::TimedOut).await;
+        let Some(AppliedCommand { outcome, index, term }) = changed.map_err(ApiError::from)? else {
+            return Ok(None);
+        };
+        request_trace::decided(index);
+        outcome.result.map_err(ApiError::from)?;
+        Ok(Some(Position { index, term }))
     }
 
     async fn confirmed_version(&self, required: ClusterVersion) -> Result<ClusterVersion, ApiError> {

@@ -9,7 +9,7 @@ use crate::error::ApiError;
 use almadia_command::{Entry, LeaseId, LogIndex, MemberId};
 use almadia_member::access::LeaderAuth;
 use almadia_member::backup::{Backup, UnconfirmedSnapshot};
-use almadia_member::internal::{MembershipChange, RequestError, is_administrator};
+use almadia_member::internal::{MembershipChange, RequestError, SettingChange, is_administrator};
 use almadia_member::log_dump::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
 use almadia_member::overview::{MemberInspector, ProcessStatsSource};
@@ -104,6 +104,15 @@ impl<B: Backend> ApiBackend for B {
             None => self.submit(entry, client).await?,
             Some(timeout) => self.submit_within(entry, client, timeout).await?,
         })
+    }
+
+    /// The released traits cannot order the changes, so the check and the write are separate steps.
+    async fn change_setting(&self, change: SettingChange) -> Result<Option<AppliedCommand>, RequestError> {
+        Backend::read_barrier(self).await?;
+        if change.conflicts_with(&Backend::view(self)) {
+            return Ok(None);
+        }
+        Ok(Some(self.submit(change.entry, ClientId::default()).await?))
     }
 
     async fn change_membership(

@@ -8,8 +8,11 @@ use crate::transport::wire::ProstResponse;
 use crate::usage::printable;
 use almadia_command::{ControlKind, Priority, Quota};
 use almadia_member::access::Freshness;
+use almadia_member::internal::ExpectedSetting;
+use almadia_proto::internal::QUOTA_PREFIX;
 use almadia_proto::message;
-use almadia_store::{QuotaTable, RequiredPermission};
+use almadia_store::{QuotaStatus, QuotaTable, RequiredPermission};
+use bytes::Bytes;
 use std::sync::Arc;
 use tonic::Status;
 use tonic::body::Body;
@@ -19,13 +22,22 @@ use tonic::codegen::http::Response;
 pub(crate) async fn serve<B: ApiBackend>(
     shared: &Arc<ServiceContext<B>>,
     method: &str,
-    call: Call,
+    mut call: Call,
 ) -> Option<Response<Body>> {
     let shared = shared.as_ref();
     Some(match method {
         "Set" => call.unary(shared, set).await,
         "Delete" => call.unary(shared, delete).await,
-        "List" => call.unary(shared, list).await,
+        "List" => {
+            let metadata = call.metadata.take().unwrap_or_default();
+            let prefix = metadata
+                .get_bin(QUOTA_PREFIX)
+                .and_then(|value| value.to_bytes().ok());
+            call.unary(shared, |shared, caller, _: pb::QuotaListRequest| {
+                list(shared, caller, prefix)
+            })
+            .await
+        }
         _ => return None,
     })
 }
@@ -43,18 +55,27 @@ async fn set<B: ApiBackend>(
         .quota
         .ok_or_else(|| Status::invalid_argument("the quota is missing"))?;
     check(&quota, view()?.quotas())?;
-    let written = shared
-        .control(&caller, ControlKind::SetQuota(translate::quota(&quota)))
-        .await?;
-    let usage = view()?.usage(&quota.prefix);
-    let status = message!(pb::QuotaStatus {
-        quota: Some(quota),
-        used_bytes: usage.live_bytes,
-        used_keys: usage.keys,
+    let expected = request.expected.map(|mut expected| {
+        expected.prefix = quota.prefix.clone();
+        ExpectedSetting::Quota(translate::quota(&expected))
     });
+    let position = shared
+        .control(&caller, ControlKind::SetQuota(translate::quota(&quota)), expected)
+        .await?;
+    let status = if position.is_some() {
+        let usage = view()?.usage(&quota.prefix);
+        Some(message!(pb::QuotaStatus {
+            quota: Some(quota),
+            used_bytes: usage.live_bytes,
+            used_keys: usage.keys,
+        }))
+    } else {
+        view()?.quotas().get(&quota.prefix).map(status_message)
+    };
+    let conflict = position.is_none();
     Ok(MethodResponse {
-        answer: ProstResponse(message!(pb::QuotaSetResponse { status: Some(status) })),
-        position: Some(written.position),
+        answer: ProstResponse(message!(pb::QuotaSetResponse { status, conflict })),
+        position,
     })
 }
 
@@ -75,35 +96,30 @@ async fn delete<B: ApiBackend>(
             "no quota is set for prefix \"{prefix}\""
         )));
     }
-    let written = shared
-        .control(&caller, ControlKind::DeleteQuota(request.prefix))
+    let position = shared
+        .control(&caller, ControlKind::DeleteQuota(request.prefix), None)
         .await?;
     Ok(MethodResponse {
         answer: ProstResponse(pb::QuotaDeleteResponse::default()),
-        position: Some(written.position),
+        position,
     })
 }
 
-/// Returns all quotas with their usage. The read is linearizable, because clients change a quota based on it.
+/// Returns the quota of `prefix`, or all. The read is linearizable, because clients change a quota based on it.
 pub(crate) async fn list<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
-    _request: pb::QuotaListRequest,
+    prefix: Option<Bytes>,
 ) -> Result<MethodResponse<ProstResponse<pb::QuotaListResponse>>, Status> {
     let view = shared
         .authorize(&caller, Freshness::Linearizable, RequiredPermission::Root)
         .await?;
-    let quotas = view.quotas().iter().map(|status| {
-        message!(pb::QuotaStatus {
-            quota: Some(to_message(status.quota)),
-            used_bytes: status.used_bytes,
-            used_keys: status.used_keys,
-        })
-    });
+    let quotas = match prefix {
+        Some(prefix) => Vec::from_iter(view.quotas().get(&prefix).map(status_message)),
+        None => view.quotas().iter().map(status_message).collect(),
+    };
     Ok(MethodResponse::unlogged(ProstResponse(message!(
-        pb::QuotaListResponse {
-            quotas: quotas.collect()
-        }
+        pb::QuotaListResponse { quotas }
     ))))
 }
 
@@ -135,6 +151,14 @@ fn check(quota: &pb::Quota, quotas: &QuotaTable) -> Result<(), Status> {
         )));
     }
     Ok(())
+}
+
+fn status_message(status: QuotaStatus<'_>) -> pb::QuotaStatus {
+    message!(pb::QuotaStatus {
+        quota: Some(to_message(status.quota)),
+        used_bytes: status.used_bytes,
+        used_keys: status.used_keys,
+    })
 }
 
 fn to_message(quota: &Quota) -> pb::Quota {

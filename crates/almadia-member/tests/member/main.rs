@@ -37,6 +37,7 @@ mod retention;
 mod rollback;
 mod round_trips;
 mod scrubbing;
+mod settings;
 mod stopping;
 mod transfer;
 mod watching;

@@ -67,3 +67,36 @@ async fn prefix_quota_is_enforced_and_usage_is_reported() {
     );
     run(&deployment, "put /a/x/2 value");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_commands_keep_all_changes_of_a_setting() {
+    let mut deployment = Deployment::planned_with(1, &[STABLE_LEADER]);
+    deployment.cluster.start_all().unwrap();
+    deployment.all_serve().await;
+    for round in 1..=8 {
+        let lines = [
+            format!("quota set /a/ --keys {round}"),
+            format!("quota set /a/ --bytes {round}"),
+            format!("retention set --disk-percent {round}"),
+            format!("retention set --duration {round}h"),
+        ];
+        std::thread::scope(|scope| {
+            for line in &lines {
+                scope.spawn(|| run(&deployment, line));
+            }
+        });
+        let (quota, policy) = (
+            &run(&deployment, "quota list")["quotas"][0],
+            run(&deployment, "retention status"),
+        );
+        assert_eq!(
+            json!([
+                quota["keys"],
+                quota["bytes"],
+                policy["disk_percent"],
+                policy["duration_ms"]
+            ]),
+            json!([round, round, round, round * 3_600_000])
+        );
+    }
+}

@@ -69,7 +69,7 @@ pub(super) async fn quotas<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: Caller,
 ) -> Result<String, Status> {
-    let listed = quotas::list(shared, caller, pb::QuotaListRequest::default()).await?;
+    let listed = quotas::list(shared, caller, None).await?;
     let mut all = listed.answer.0.quotas;
     all.sort_by_cached_key(|status| std::cmp::Reverse(used_permille(status)));
     let fullest: Value = all.iter().take(QUOTAS_MAX).map(quota).collect();

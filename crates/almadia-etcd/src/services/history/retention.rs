@@ -8,6 +8,7 @@ use crate::proto::almadia_v1 as pb;
 use crate::transport::wire::ProstResponse;
 use almadia_command::{ControlKind, RetentionChange, RetentionPolicy, Revision};
 use almadia_member::access::{AuthorizedView, Freshness};
+use almadia_member::internal::ExpectedSetting;
 use almadia_proto::message;
 use almadia_store::RequiredPermission;
 use bytes::Bytes;
@@ -54,25 +55,44 @@ async fn set<B: ApiBackend>(
     request: pb::RetentionSetRequest,
 ) -> StatusResponse {
     let authorize = || shared.authorize(&caller, Freshness::Linearizable, RequiredPermission::Root);
-    let earlier = authorize().await?.retention_policy();
-    let change = change_of(request, &earlier)?;
-    let written = shared.control(&caller, ControlKind::Retention(change)).await?;
+    let expected = request.expected.as_ref().map(policy_of);
+    // The need for `erase` depends on the earlier policy, so every change is conditional.
+    let position = loop {
+        let earlier = authorize().await?.retention_policy();
+        if expected.as_ref().is_some_and(|expected| *expected != earlier) {
+            break None;
+        }
+        let change = ControlKind::Retention(change_of(&request, &earlier)?);
+        let position = shared
+            .control(&caller, change, Some(ExpectedSetting::Retention(earlier)))
+            .await?;
+        if position.is_some() {
+            break position;
+        }
+    };
+    let mut status = status(shared, &authorize().await?)?;
+    status.conflict = position.is_none();
     Ok(MethodResponse {
-        answer: ProstResponse(status(shared, &authorize().await?)?),
-        position: Some(written.position),
+        answer: ProstResponse(status),
+        position,
     })
 }
 
-fn change_of(request: pb::RetentionSetRequest, earlier: &RetentionPolicy) -> Result<RetentionChange, Status> {
-    let sorted = |prefixes: Vec<Bytes>| Vec::from_iter(BTreeSet::from_iter(prefixes));
-    let policy = request.policy.map(|policy| {
-        message!(RetentionPolicy {
-            duration_ms: policy.duration_ms,
-            prefixes: sorted(policy.prefixes),
-            excluded: sorted(policy.exclude_prefixes),
-            disk_percent: policy.disk_percent,
-        })
-    });
+fn policy_of(policy: &pb::RetentionPolicy) -> RetentionPolicy {
+    let sorted = |prefixes: &[Bytes]| Vec::from_iter(BTreeSet::from_iter(prefixes.iter().cloned()));
+    message!(RetentionPolicy {
+        duration_ms: policy.duration_ms,
+        prefixes: sorted(&policy.prefixes),
+        excluded: sorted(&policy.exclude_prefixes),
+        disk_percent: policy.disk_percent,
+    })
+}
+
+fn change_of(
+    request: &pb::RetentionSetRequest,
+    earlier: &RetentionPolicy,
+) -> Result<RetentionChange, Status> {
+    let policy = request.policy.as_ref().map(policy_of);
     policy
         .iter()
         .try_for_each(RetentionPolicy::check)

@@ -83,3 +83,28 @@ async fn invalid_requests_are_rejected() {
     let rejected = UsageClient::new(server.channel().await).disk_usage(request).await;
     assert_eq!(rejected.unwrap_err().code(), Code::InvalidArgument);
 }
+
+#[tokio::test]
+async fn list_can_be_limited_to_one_prefix() {
+    let server = TestServer::new().await;
+    server.backend.begin_history(1000);
+    let mut quotas = QuotasClient::new(server.channel().await);
+    for prefix in ["/a/b", "/a/", ""] {
+        let quota = message!(pb::Quota {
+            prefix: prefix.into()
+        });
+        let status = quotas
+            .set(setting(quota))
+            .await
+            .unwrap()
+            .into_inner()
+            .status
+            .unwrap();
+        let mut request = tonic::Request::new(pb::QuotaListRequest::default());
+        let selected = tonic::metadata::MetadataValue::from_bytes(prefix.as_bytes());
+        request
+            .metadata_mut()
+            .insert_bin(almadia_proto::internal::QUOTA_PREFIX, selected);
+        assert_eq!(quotas.list(request).await.unwrap().into_inner().quotas, [status]);
+    }
+}
