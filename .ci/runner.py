@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import dataclasses
+import fcntl
 import hashlib
 import math
 import os
@@ -35,6 +36,9 @@ CLEAN_UP_SECONDS = 45
 # A crash or a wrong result often causes a timeout later. With these in its output, a stage is not retried.
 # The last is a line of pytest, which continues after a failure and may be stopped before it can exit.
 NEVER_RETRIED = re.compile(r"panicked at|\bBROKEN\b|\.py::.* FAILED +\[")
+# The end of the run repeats the last of these lines from each failed stage, for a reader who gets only that end.
+FAILURE_LINE = re.compile(r"^.*\b(?:FAILED|RETRYABLE)\b.*", re.MULTILINE)
+FAILURE_LINES_MAX, FAILURE_CHARACTERS_MAX = 8, 600
 # The stages that build the two binaries. A later stage without a prerequisite is assumed to test the debug build.
 DEBUG_BUILD, RELEASE_BUILD = "demo", "release"
 
@@ -47,6 +51,7 @@ class Report:
     skipped: list[str] = dataclasses.field(default_factory=list)
     out_of_time: list[str] = dataclasses.field(default_factory=list)
     not_reached: list[str] = dataclasses.field(default_factory=list)
+    failure_lines: list[str] = dataclasses.field(default_factory=list)
     warnings: list[str] = dataclasses.field(default_factory=list)
 
     def last_line(self, seconds: float) -> str:
@@ -181,6 +186,8 @@ class Runner:
             print(f"=== {stage.name}: attempt {attempt} missed a deadline or failed to set up; retrying", flush=True)
         cause = f"stopped after {seconds:.0f} s" if code is None else f"exit code {code}"
         self.report.failed.append(f"{stage.name} ({cause}, attempt {attempt})")
+        for line in FAILURE_LINE.findall(output)[-FAILURE_LINES_MAX:]:
+            self.report.failure_lines.append(f"ci: {stage.name}: {line[:FAILURE_CHARACTERS_MAX]}")
         self.record(stage, "failed")
         return f"FAILED ({cause})"
 
@@ -301,6 +308,21 @@ def select_stages(options: argparse.Namespace, table: list[Stage]) -> list[Stage
     return plan.select_by_tier(table, history.load(options.history, history.TURNS))
 
 
+def claim_artefacts() -> Path:
+    """Locks the directory for logs until this process exits, and removes what an earlier run has left there."""
+    artefacts = Path(os.environ.get("ALMADIA_ARTEFACTS", "artefacts")).resolve()
+    os.environ["ALMADIA_ARTEFACTS"] = str(artefacts)
+    artefacts.mkdir(parents=True, exist_ok=True)
+    try:
+        fcntl.flock(os.open(artefacts, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        sys.exit(f"ci: another run is using {artefacts}: wait for it, or set ALMADIA_ARTEFACTS to another directory")
+    for directory in ("logs", "console", "robustness"):
+        shutil.rmtree(artefacts / directory, ignore_errors=True)
+    (artefacts / "logs").mkdir()
+    return artefacts
+
+
 def main() -> int:
     options = parse_options()
     table = plan.parse_table(options.table.read_text())
@@ -328,12 +350,7 @@ def main() -> int:
         print_plan(stages, provided, options.budget)
         return 0
 
-    artefacts = Path(os.environ.get("ALMADIA_ARTEFACTS", "artefacts")).resolve()
-    os.environ["ALMADIA_ARTEFACTS"] = str(artefacts)
-    # Files of an earlier run would be taken for this one's.
-    for directory in ("logs", "console", "robustness"):
-        shutil.rmtree(artefacts / directory, ignore_errors=True)
-    (artefacts / "logs").mkdir(parents=True)
+    artefacts = claim_artefacts()
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
 
@@ -341,7 +358,7 @@ def main() -> int:
     with contextlib.ExitStack() as background:
         runner.run(stages, provided, background)
     print(f"ci: logs and screenshots are in {artefacts}")
-    print(runner.report.last_line(runner.elapsed()))
+    print(*runner.report.failure_lines, runner.report.last_line(runner.elapsed()), sep="\n")
     return 1 if runner.report.failed else 0
 
 

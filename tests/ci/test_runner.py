@@ -1,9 +1,12 @@
 """Tests which stages the CI runner runs, retries and stops."""
 
 import re
+import sys
 from pathlib import Path
 
 import pytest
+
+from .conftest import RUNNER
 
 CRASH = "echo thread main panicked at x.rs; echo SKIPPED"
 FAILURES = ["exit 1", "exit 3", "exit 4", "exit 101", "exit 124", "kill -9 $$", "false; true", "false | true"]
@@ -35,6 +38,23 @@ def test_the_last_line_lists_retries_and_skips(ci):
     ci.stage("c", "echo SKIPPED: one part; echo RETRIED: one case")
     assert ci.run() == (0, "a a b c")
     assert "retried: a (attempt 1), c (one case); skipped: b, c (one part);" in ci.last_line
+
+
+def test_the_last_lines_name_the_failed_test_and_its_error(ci, pytestconfig):
+    # pytest's own summary has no room for the message after a long name.
+    name = "test_" + "long" * 20
+    Path("test_a.py").write_text(f"def {name}(): raise ValueError('first\\nsecond')")
+    ci.stage("a", f"{sys.executable} -B -m pytest -c {pytestconfig.inipath} -p tests.conftest test_a.py")
+    ci.stage("b", "echo FAILED as expected; seq 100")
+    assert ci.run("--keep-going") == (1, "a b")
+    assert re.fullmatch(f"ci: a: FAILED .*::{name} - ValueError: first second", ci.output.splitlines()[-2])
+
+
+def test_a_second_run_refuses_to_share_the_logs(ci):
+    Path("other").write_text("b | always | 1 | echo b >>ran")
+    ci.stage("a", f"{sys.executable} -B {RUNNER} --table=other --history=local || echo refused >>ran")
+    assert ci.run() == (0, "a refused")
+    assert "another run is using" in Path("artefacts/logs/a.1.log").read_text()
 
 
 def test_a_hung_stage_fails_and_its_processes_end(ci):
