@@ -7,6 +7,7 @@
   latency       puts at fixed rates, and beside background work
   fairness      overload, quotas and `almadia du`
   undo          continuous backup, restore to a point, history and undo
+  growth        the cost of restarts, deletions and other events with ten times the watchers, leases, users, ...
   scale         the store of a large Kubernetes cluster, through backups and failures
   size          memory, files and start of one member; finds etcd in the directory ETCD_BIN
   small-device  idle CPU time, idle memory and daily writes
@@ -26,6 +27,7 @@ from lib.binary import default_to_release
 default_to_release()
 import costs
 import figures
+import growth
 import harness
 import latency
 import scale
@@ -71,6 +73,7 @@ SUITES: dict[str, Callable[[], None]] = {
         lost_disks, restore_points, large_archive, kube_deleted, costs.author_cost, costs.follower_cost,
         large_snapshot, retained_history,
     ),
+    "growth": growth.main,
     "scale": scale.main,
     "size": size.main,
     "small-device": table(

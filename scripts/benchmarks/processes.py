@@ -65,7 +65,11 @@ def almadia(*arguments: object, env: Mapping[str, str] | None = None) -> Finishe
 
 
 def cpu_seconds(pid: int | None) -> float:
-    return _stat_cpu_seconds(Path(f"/proc/{pid}/stat").read_text())
+    """Reads the process's CPU clock, which counts nanoseconds where /proc counts ticks of 10 ms."""
+    if pid is None:
+        raise ProcessLookupError("the process has exited")
+    # Linux's encoding of the ID that clock_getcpuclockid(3) returns.
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def thread_cpu_seconds(pid: int | None) -> dict[str, float]:
@@ -74,13 +78,9 @@ def thread_cpu_seconds(pid: int | None) -> dict[str, float]:
     for task in Path(f"/proc/{pid}/task").iterdir():
         with contextlib.suppress(OSError):
             stat = (task / "stat").read_text()
-            threads[f"{stat.partition('(')[2].rpartition(')')[0]}/{task.name}"] = _stat_cpu_seconds(stat)
+            name, _, fields = stat.partition("(")[2].rpartition(")")
+            threads[f"{name}/{task.name}"] = sum(map(int, fields.split()[11:13])) / os.sysconf("SC_CLK_TCK")
     return threads
-
-
-def _stat_cpu_seconds(stat: str) -> float:
-    user, system = stat.rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
 def process_field(pid: int | None, file: str, label: str) -> int:

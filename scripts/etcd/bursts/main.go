@@ -4,12 +4,9 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"flag"
 	"fmt"
 	"net"
-	"os"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,12 +14,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+
+	. "almadia/etcd/internal/drive"
 )
 
-const (
-	callTimeout   = 10 * time.Second
-	exitRetryable = 75
-)
+const callTimeout = 10 * time.Second
 
 var (
 	endpoint = flag.String("endpoint", "", "the member's client URL")
@@ -38,7 +34,7 @@ var (
 func main() {
 	flag.Parse()
 	if *ca != "" {
-		tlsConfig = must(transport.TLSInfo{TrustedCAFile: *ca}.ClientConfig())
+		tlsConfig = Must(transport.TLSInfo{TrustedCAFile: *ca}.ClientConfig())
 	}
 	client, began := connect(), time.Now()
 	var done atomic.Bool
@@ -58,10 +54,10 @@ func main() {
 func connect() *clientv3.Client {
 	var dials atomic.Int32
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
-		require(dials.Add(1) == 1, "the connection was closed")
+		Require(dials.Add(1) == 1, "the connection was closed")
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
-	return must(clientv3.New(clientv3.Config{
+	return Must(clientv3.New(clientv3.Config{
 		Endpoints:   []string{*endpoint},
 		TLS:         tlsConfig,
 		Logger:      zap.NewNop(),
@@ -73,36 +69,7 @@ func otherCalls(client *clientv3.Client) time.Duration {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(background, callTimeout)
 	defer cancel()
-	must(client.Put(ctx, "other", ""))
-	must(client.Get(ctx, "other"))
+	Must(client.Put(ctx, "other", ""))
+	Must(client.Get(ctx, "other"))
 	return time.Since(began)
-}
-
-// Calls work with each number below count, on this many goroutines.
-func parallel(count, goroutines int, work func(int)) {
-	var group sync.WaitGroup
-	for first := range goroutines {
-		group.Go(func() {
-			for number := first; number < count; number += goroutines {
-				work(number)
-			}
-		})
-	}
-	group.Wait()
-}
-
-func must[T any](value T, err error) T {
-	if errors.Is(err, context.DeadlineExceeded) {
-		fmt.Fprintf(os.Stderr, "%s: a call took more than %v\n", flag.Arg(0), callTimeout)
-		os.Exit(exitRetryable)
-	}
-	require(err == nil, "%v", err)
-	return value
-}
-
-func require(holds bool, format string, arguments ...any) {
-	if !holds {
-		fmt.Fprintf(os.Stderr, "%s: %s\n", flag.Arg(0), fmt.Sprintf(format, arguments...))
-		os.Exit(1)
-	}
 }
