@@ -29,8 +29,8 @@ def author_cost(options: Options) -> Iterator[Row]:
 
 
 def idle_cost(options: Options) -> Iterator[Row]:
-    """Puts and gets with nothing configured, against --baseline."""
-    yield from versus_baseline("Cost with nothing configured", ["put", "get"], options)
+    """Puts, gets and live watch events with nothing configured, against --baseline."""
+    yield from versus_baseline("Cost with nothing configured", ["put", "get", "watch"], options)
 
 
 def follower_cost(options: Options) -> Iterator[Row]:

@@ -4,6 +4,7 @@ import contextlib
 import dataclasses
 import resource
 import select
+import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -13,15 +14,16 @@ from processes import cpu_seconds
 
 from lib.cluster import Cluster, MemberSpec
 from lib.member import ALMADIA
-from lib.outcome import fail, wait_for
+from lib.outcome import fail
 from lib.process import Process
 from lib.resources import peak_memory_mib, reset_peak_memory
 from lib.tools import SCRIPTS, go_program
 
 # Hashing would hide the cost of users, and etcd would refuse to remove a member that has just joined.
 FLAGS = ["--bcrypt-cost=4", "--strict-reconfig-check=false"]
-# A step that waits this long within its CPU limit has lost an event or a response.
-HANG_SECONDS = 300
+# A step has lost an event or a response if it waits this long for members that use less than this share of a core.
+# That only ends a cell of etcd, whose lock service can stall when many calls are cancelled at once.
+STALL_SECONDS, ETCD_STALL_SECONDS, STALL_SHARE = 120, 8, 0.05
 # Background work has ended when the members use less than a tenth of a core for this time.
 QUIET_SECONDS = 0.1
 
@@ -34,6 +36,11 @@ class Cost:
 
 class Unfinished(Exception):
     """A step has exceeded its CPU limit or timed out, or it has failed on etcd. The run cannot continue."""
+
+    def __init__(self, reason: str, cpu_seconds: float = 0) -> None:
+        super().__init__(reason)
+        # A lower bound of the cost.
+        self.cpu_seconds = cpu_seconds
 
 
 # A line for the client in scripts/etcd/growth, or a method of Run.
@@ -56,6 +63,7 @@ class Run:
                 step(self)
         if settle:
             self.settle()
+        self.cluster.check_running()
         return Cost(self._cpu_seconds() - self._before, max(peak_memory_mib(member.pid) for member in self.cluster))
 
     def settle(self) -> None:
@@ -63,7 +71,8 @@ class Run:
 
     def restart(self) -> None:
         member = self.cluster[0]
-        member.stop()
+        member.signal(signal.SIGTERM)
+        self._wait("the member to stop", lambda: not member.pid, may_exit=True)
         member.spawn()
         self._wait("the member to start", lambda: member.readiness_failure(1) is None)
 
@@ -80,24 +89,35 @@ class Run:
         member.kill()
 
     def _send(self, line: str) -> None:
-        pipes = self.client.process
-        assert pipes.stdout
-        print(line, file=pipes.stdin, flush=True)
-        self._wait(f"the step {line}", lambda: select.select([pipes.stdout], [], [], 0.2)[0])
-        if not pipes.stdout.readline():
+        requests, responses = self.client.process.stdin, self.client.process.stdout
+        assert responses
+        print(line, file=requests, flush=True)
+        self._wait(f"the step {line}", lambda: select.select([responses], [], [], 0.2)[0])
+        if not responses.readline():
+            self.cluster.check_running()
             error = self.client.output()[:2000].strip()
-            message = f"{self.spec.binary}, {' '.join(self.client.command[2:])}, {line}: {error}"
-            is_late = "timed out" in error
-            (fail if self.spec.binary == ALMADIA and not is_late else note)(message)
-            raise Unfinished("timed out" if is_late else "failed")
+            if "timed out" in error:
+                raise Unfinished("timed out", self._cpu_seconds() - self._before)
+            self._give_up("failed", f"the step {line}: {error}")
 
-    def _wait(self, what: str, probe: Callable[[], object]) -> None:
-        def limited_probe() -> object:
-            if self._cpu_seconds() - self._before > self._limit_seconds:
-                raise Unfinished(f"over {self._limit_seconds} s")
-            return probe()
+    def _wait(self, what: str, probe: Callable[[], object], may_exit: bool = False) -> None:
+        timeout = STALL_SECONDS if self.spec.binary == ALMADIA else ETCD_STALL_SECONDS
+        progress_at, progress = time.monotonic(), self._cpu_seconds()
+        while not probe():
+            if not may_exit:
+                self.cluster.check_running()
+            if (used := self._cpu_seconds()) > self._before + self._limit_seconds:
+                raise Unfinished(f"over {self._limit_seconds} s", self._limit_seconds)
+            if used > progress + STALL_SHARE * timeout:
+                progress_at, progress = time.monotonic(), used
+            if time.monotonic() > progress_at + timeout:
+                self._give_up("stalled", f"waiting for {what}")
+            time.sleep(0.02)
 
-        wait_for(what, limited_probe, HANG_SECONDS, on_timeout=fail, interval=0.02)
+    def _give_up(self, result: str, detail: str) -> None:
+        message = f"{self.spec.binary} {result} with {' '.join(self.client.command[2:])}: {detail}"
+        (fail if self.spec.binary == ALMADIA else note)(message)
+        raise Unfinished(result)
 
     def _is_quiet(self) -> bool:
         before = self._cpu_seconds()
@@ -106,9 +126,9 @@ class Run:
 
     def _cpu_seconds(self) -> float:
         """Includes the members that have exited. No other child of this process exits during a measurement."""
-        self.cluster.check_running()
+        alive = sum(cpu_seconds(pid) for member in self.cluster if (pid := member.pid))
         exited = resource.getrusage(resource.RUSAGE_CHILDREN)
-        return exited.ru_utime + exited.ru_stime + sum(cpu_seconds(one.pid) for one in self.cluster.responsive())
+        return alive + exited.ru_utime + exited.ru_stime
 
 
 @contextlib.contextmanager

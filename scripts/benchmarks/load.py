@@ -97,11 +97,13 @@ def compare(
         rate, other_rate = (side["figures"]["ops_per_second"] for side in cell["sides"])
         p99, other_p99 = (side["figures"]["p99_ms"] or math.inf for side in cell["sides"])
         ratio, cpu_ratio = (cell["ratios"][name] or 0 for name in ("ops_per_second", "server_cpu_us_per_op"))
+        # Events arrive at the fixed rate of their puts, so only their CPU time shows a cost.
+        is_paced = workload == "watch"
         yield Row(
-            f"{title}: {workload}s",
-            f"at least {goal:g}x",
+            f"{title}: {workload}{' event' * is_paced}s",
+            f"at least {goal:g}x" + f"; CPU time at most {1 / goal:.2f}x" * is_paced,
             f"{ratio:.2f}x ({rate:,.0f} against {other_rate:,.0f} a second; p99 {p99:.1f} against {other_p99:.1f} ms)",
             f"members {cpu_ratio:.2f}x per request",
             f"all members {ours} against {theirs} MiB",
-            ratio >= goal,
+            ratio >= goal and (not is_paced or cpu_ratio <= 1 / goal),
         )

@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -44,6 +45,9 @@ func changeUsers() {
 	put(0)
 }
 
+// Almadia checks the permissions of waiting calls and of watches up to a second after a change.
+func awaitRecheck() { time.Sleep(time.Second) }
+
 // Builds a population under authentication. In the end, the writer must be permitted to write to every group.
 func authenticated(what string, add, remove func(group int), count func() int) {
 	addUser("root")
@@ -66,15 +70,14 @@ func authenticated(what string, add, remove func(group int), count func() int) {
 func users() {
 	authenticated("users",
 		func(group int) {
-			addUser(tenant(group))
+			// Hashing a password would hide the cost of the table.
+			Must(root.UserAddWithOptions(ctx, tenant(group), "", &clientv3.UserAddOptions{NoPassword: true}))
+			addRole(tenant(group), tenant(group))
 			permit(tenant(group), prefix(group))
 		},
 		func(group int) { deleteUser(tenant(group)) },
 		func() int { return len(Must(root.UserList(ctx)).Users) })
 	permit(writer, dataPrefix)
-	on("reconnect", func() {
-		eachGroup(func(group int) { Must(root.Authenticate(ctx, tenant(group), tenant(group))) })
-	})
 }
 
 func roles() {

@@ -38,6 +38,7 @@ func lockWaiters() {
 		queue = newLockQueue()
 	})
 	on("check", func() { requireCount(lockName, 1+*size) })
+	on("change-users", awaitRecheck)
 	on("tear-down", func() {
 		for range *size {
 			queue.handOver()

@@ -56,6 +56,7 @@ func watchers(stream func() clientv3.Watcher, isPrefix bool) {
 	})
 	// Only a new event shows that a watcher has caught up.
 	on("reconnect", func() { writeGroups(1) })
+	on("change-users", awaitRecheck)
 	on("tear-down", func() {
 		cancel()
 		watching = nil
