@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import Options, Row, TableRow, running
-from latency import OURS, measure, systems, timed
+from latency import OURS, measure, timed
 from processes import MemberUsage
 
-from lib.client import encode, prefix_range
+from lib.client import prefix_range
 from lib.cluster import Cluster
 from lib.outcome import fail
 
@@ -23,7 +23,7 @@ def deletion(options: Options) -> Iterator[Row]:
     """2,000 puts/s on three members while 600,000 or 6 million keys are deleted, by range or with their lease."""
     for keys in [BATCH_KEYS] if options.short else [600_000, 6_000_000]:
         for lease in (0, LEASE):
-            for name, (binary, _) in systems(options).items():
+            for name, binary in options.systems(baseline=True).items():
                 # The larger deletion outlasts the request timeout of earlier releases, and both outlast etcd's.
                 if name == OURS or (name != "etcd" and keys <= 600_000):
                     with running(3, binary, [f"--max-txn-ops={BATCH_KEYS}"]) as cluster:
@@ -32,11 +32,10 @@ def deletion(options: Options) -> Iterator[Row]:
 
 
 def fill(cluster: Cluster, keys: int, lease: int) -> None:
-    leader, value = cluster.leader(), encode("v" * VALUE_BYTES)
+    leader, value = cluster.leader(), "v" * VALUE_BYTES
     leader.call("lease/grant", ID=LEASE, TTL=3600)
     for first in range(0, keys, BATCH_KEYS):
-        names = (encode(f"deleted/{number:010}") for number in range(first, first + BATCH_KEYS))
-        leader.call("kv/txn", success=[{"request_put": {"key": key, "value": value, "lease": lease}} for key in names])
+        leader.put_all({f"deleted/{number:010}": value for number in range(first, first + BATCH_KEYS)}, lease=lease)
     time.sleep(keys / 600_000)
     os.sync()
 

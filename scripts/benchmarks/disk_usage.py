@@ -1,18 +1,17 @@
 """Measures `almadia du` on 10 million keys, and its effect on puts."""
 
-import asyncio
-import itertools
+import functools
 import statistics
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
-from gateway import Connection, Rejected, put_all
 from harness import Options, Row, note, running
 from load import Load, expect_no_failures
 from processes import Finished, MemberUsage, almadia, preferred
 
 from lib.member import Member
-from lib.outcome import fail
+from lib.outcome import fail, wait_for
 
 KINDS, KEYS_PER_NAMESPACE, VALUE = 20, 125, "v" * 16
 GOAL_SECONDS = 2
@@ -30,7 +29,7 @@ def disk_usage(options: Options) -> Iterator[Row]:
     count = KINDS * namespaces * KEYS_PER_NAMESPACE
     with running(1) as cluster:
         member, began = cluster[0], time.monotonic()
-        asyncio.run(fill(member.url, namespaces))
+        fill(member, namespaces)
         note(f"du: wrote {count:,} keys in {time.monotonic() - began:.0f} s")
         quiet, disturbed = [], []
         runs: list[Finished] = []
@@ -55,25 +54,15 @@ def disk_usage(options: Options) -> Iterator[Row]:
     )
 
 
-async def fill(url: str, namespaces: int) -> None:
-    batches = itertools.product(range(KINDS), range(namespaces))
+def fill(member: Member, namespaces: int) -> None:
+    def fill_kind(kind: int) -> None:
+        for namespace in range(namespaces):
+            values = {key(kind, namespace, number): VALUE for number in range(KEYS_PER_NAMESPACE)}
+            # The member pushes back while its checkpoints are behind.
+            wait_for("a write", functools.partial(member.put_all, values), on_timeout=fail)
 
-    async def client() -> None:
-        async with Connection(url) as connection:
-            for kind, namespace in batches:
-                body = put_all([(key(kind, namespace, number), VALUE) for number in range(KEYS_PER_NAMESPACE)])
-                deadline = time.monotonic() + 60
-                while True:
-                    try:
-                        await connection.post("kv/txn", body)
-                        break
-                    except Rejected:
-                        # The member pushes back while its checkpoints are behind.
-                        if time.monotonic() > deadline:
-                            raise
-                        await asyncio.sleep(0.1)
-
-    await asyncio.gather(*(client() for _ in range(16)))
+    with ThreadPoolExecutor(KINDS) as pool:
+        list(pool.map(fill_kind, range(KINDS)))
 
 
 def du(member: Member, depth: int) -> Finished:

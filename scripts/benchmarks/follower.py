@@ -1,7 +1,6 @@
 """Runs `almadia backup follow` for a cluster, and reads and restores its archive."""
 
 import contextlib
-import time
 from collections.abc import Iterator
 
 from processes import Finished, almadia
@@ -21,13 +20,9 @@ class Follower(Process):
 
     def wait_until_archived(self, revision: int, timeout: float = 300) -> None:
         """Waits for the end of the newest restorable interval to reach a revision."""
-
-        def is_archived() -> bool:
-            # Each listing costs the CPU time of a process and of the store.
-            time.sleep(0.2)
-            return archived_revision(self._store) >= revision
-
-        self.wait_for(f"revision {revision} to be archived", is_archived, timeout)
+        # Each listing costs the CPU time of a process and of the store.
+        what = f"revision {revision} to be archived"
+        self.wait_for(what, lambda: archived_revision(self._store) >= revision, timeout, interval=0.25)
 
 
 def archived_revision(store: Bucket) -> int:

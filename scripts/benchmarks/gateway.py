@@ -8,19 +8,11 @@ import urllib.parse
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Self
 
-from lib.client import encode
-
 REQUEST_TIMEOUT_SECONDS = 30
 
 
 class Rejected(OSError):
     """The server responded with an error."""
-
-
-def put_all(pairs: Sequence[tuple[str, str]]) -> bytes:
-    """Returns the body of a transaction with at most 128 puts."""
-    puts = (f'{{"requestPut":{{"key":"{encode(key)}","value":"{encode(value)}"}}}}' for key, value in pairs)
-    return f'{{"success":[{",".join(puts)}]}}'.encode()
 
 
 def percentile(values: Sequence[float], fraction: float) -> float:
@@ -48,18 +40,15 @@ class Connection:
 
     async def call(self, path: str, **request: Any) -> Any:
         """Raises OSError, as `Member.call` does."""
-        return json.loads(await self.post(path, json.dumps(request).encode()))
-
-    async def post(self, path: str, body: bytes) -> bytes:
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_SECONDS):
-                status, response = await self._exchange(path, body)
+                status, response = await self._exchange(path, json.dumps(request).encode())
         except (OSError, EOFError) as error:
             self.close()
             raise ConnectionError(repr(error)) from error
         if status != 200:
             raise Rejected(response.decode(errors="replace"))
-        return response
+        return json.loads(response)
 
     async def _exchange(self, path: str, body: bytes) -> tuple[int, bytes]:
         self._streams = self._streams or await asyncio.open_connection(self._address.hostname, self._address.port)

@@ -82,8 +82,7 @@ COUNTS = {
     "deletion-prefix": Count("watchers of 100 keys each, a stream each", "streams", 100, 100, (DELETION,)),
 }
 
-# A cost, or why there is none.
-Cell = Cost | str
+Cell = Cost | Unfinished
 
 
 @functools.cache
@@ -104,9 +103,9 @@ def measure(count: Count, scale: float, binary: str, flags: Sequence[str], settl
                     phase = "check "
                     run.measure([*event.after, "check"], SET_UP_SECONDS, settle and bool(event.after))
                 except Unfinished as reason:
-                    cells[event] = f"{phase}{reason}"
+                    cells[event] = Unfinished(f"{phase}{reason}") if phase else reason
                     if event is BUILD:
-                        return dict.fromkeys(events, "not reached") | cells
+                        return dict.fromkeys(events, Unfinished("not reached")) | cells
                     break
     return cells
 
@@ -116,9 +115,9 @@ def rows(count: Count, options: Options) -> Iterator[Row]:
     runs: dict[str, list[dict[Event, Cell]]] = {}
     for name, binary in options.systems().items():
         for scale in () if (name, count.populations) == ("etcd", "quotas") else scales:
-            budget = [f"--memory-budget-bytes={count.budget_mib * max(scale, 1) * 2**20}"] * bool(count.budget_mib)
-            flags = harness.ETCD_FLAGS if name == "etcd" else budget
-            runs.setdefault(name, []).append(measure(count, scale, binary, tuple(flags), not options.short))
+            budget_mib = 0 if name == "etcd" else count.budget_mib * max(scale, 1)
+            flags = (f"--memory-budget-bytes={budget_mib}MiB",) if budget_mib else ()
+            runs.setdefault(name, []).append(measure(count, scale, binary, flags, not options.short))
     sizes = " → ".join(f"{count.usual_size * scale:,.0f}" for scale in scales)
     for event in count.events:
         cells = {name: [run[event] for run in both] for name, both in runs.items()}
@@ -130,14 +129,15 @@ def rows(count: Count, options: Options) -> Iterator[Row]:
 def row(title: str, cells: dict[str, list[Cell]], must_match_etcd: bool) -> Row:
     def column(form: str) -> str:
         return "; ".join(
-            f"{name} " + " → ".join(form.format(cell) if isinstance(cell, Cost) else cell for cell in both)
+            f"{name} " + " → ".join(form.format(cell) if isinstance(cell, Cost) else str(cell) for cell in both)
             for name, both in cells.items()
         )
 
     ratios = {name: ratio for name, both in cells.items() if (ratio := growth(*both)) is not None}
     is_met = "Almadia" in ratios and ratios["Almadia"] <= GROWTH_MAX
     if must_match_etcd:
-        is_met = is_met and all(map(is_at_most, cells["Almadia"], cells["etcd"]))
+        pairs = zip(cells["Almadia"], cells["etcd"], strict=True)
+        is_met = is_met and all(ours.cpu_seconds <= etcd.cpu_seconds for ours, etcd in pairs)
     goal = f"{GROWTH_MAX}x" + "; at most etcd's CPU time" * must_match_etcd
     result = "; ".join(f"{name} {ratio:.1f}x" for name, ratio in ratios.items())
     return Row(title, goal, result, column("{0.cpu_seconds:.3f} s"), column("{0.memory_mib:.0f} MiB"), is_met)
@@ -147,12 +147,6 @@ def growth(usual: Cell, tenfold: Cell) -> float | None:
     if isinstance(usual, Cost) and isinstance(tenfold, Cost):
         return tenfold.cpu_seconds / max(usual.cpu_seconds, NOISE_SECONDS)
     return None
-
-
-def is_at_most(ours: Cell, etcd: Cell) -> bool:
-    if isinstance(ours, Cost) and isinstance(etcd, Cost):
-        return ours.cpu_seconds <= etcd.cpu_seconds
-    return isinstance(ours, Cost) and etcd == f"over {CELL_SECONDS} s"
 
 
 def main() -> None:

@@ -7,16 +7,16 @@ import os
 import platform
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from lib.binary import require_binary
 from lib.cluster import Cluster, MemberSpec
-from lib.member import ALMADIA
+from lib.member import ALMADIA, server_command
 from lib.outcome import make_timeouts_retryable, retryable
 
 HEADER = ["Measurement", "Goal", "Result", "CPU time", "Peak memory", "Met"]
-ETCD_FLAGS = [f"--quota-backend-bytes={8 << 30}"]
+QUOTA_FLAG = f"--quota-backend-bytes={8 << 30}"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -30,11 +30,12 @@ class Options:
     def size(self, full: int, short: int) -> int:
         return short if self.short else full
 
-    def systems(self) -> dict[str, str]:
+    def systems(self, baseline: bool = False) -> dict[str, str]:
         """Returns the binaries that are measured side by side, by name."""
         if not self.etcd and not self.short:
             note("SKIPPED: the comparison with etcd, because ALMADIA_ETCD_BIN is not set")
-        return {"Almadia": ALMADIA} | ({"etcd": self.etcd} if self.etcd else {})
+        found = {"Almadia": ALMADIA, "etcd": self.etcd, "baseline": self.baseline if baseline else None}
+        return {name: binary for name, binary in found.items() if binary}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -59,6 +60,9 @@ class Row:
     is_met: bool | None = None
     published: TableRow | None = None
 
+    def verdict(self, is_short: bool) -> str:
+        return {True: "yes", False: "**no**", None: ""}[None if is_short else self.is_met]
+
 
 Benchmark = Callable[[Options], Iterator[Row]]
 
@@ -70,6 +74,14 @@ def note(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
+def markdown_row(cells: Iterable[str]) -> str:
+    return f"| {' | '.join(cells)} |"
+
+
+def markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    return "".join(markdown_row(row) + "\n" for row in [header, ["---"] * len(header), *rows])
+
+
 def machine() -> str:
     processor = Path("/proc/cpuinfo").read_text().partition("model name")[2].partition(":")[2].partition("\n")[0]
     memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / (1 << 30)
@@ -78,7 +90,8 @@ def machine() -> str:
 
 def member_spec(binary: str = ALMADIA, flags: Sequence[str] = ()) -> MemberSpec:
     wrapper = ["taskset", "--cpu-list", ",".join(map(str, _member_cores))] if _member_cores else []
-    return MemberSpec(binary=binary, flags=flags, wrapper=wrapper)
+    is_etcd = "server" not in server_command(binary)
+    return MemberSpec(binary, [QUOTA_FLAG, *flags] if is_etcd else flags, wrapper=wrapper)
 
 
 @contextlib.contextmanager
@@ -109,16 +122,13 @@ def run(description: str | None, benchmarks: Mapping[str, Benchmark]) -> tuple[O
         cores = sorted(os.sched_getaffinity(0))
         _member_cores.extend(cores[: (len(cores) + 1) // 2])
         os.sched_setaffinity(0, cores[len(_member_cores) :])
-    print("| " + " | ".join(HEADER) + " |\n" + "|---" * len(HEADER) + "|", flush=True)
+    print(markdown(HEADER, []), end="", flush=True)
     rows = []
     for name in names:
         began = time.monotonic()
         for row in benchmarks[name](options):
-            is_met = None if options.short else row.is_met
-            verdict = {True: "yes", False: "**no**", None: ""}[is_met]
-            print(
-                f"| {row.measurement} | {row.goal} | {row.result} | {row.cpu} | {row.memory} | {verdict} |", flush=True
-            )
+            cells = [row.measurement, row.goal, row.result, row.cpu, row.memory, row.verdict(options.short)]
+            print(markdown_row(cells), flush=True)
             rows.append(row)
         note(f"{name}: {time.monotonic() - began:.0f} s")
     return options, rows

@@ -12,6 +12,7 @@ from processes import almadia
 
 from lib.bucket import Bucket
 from lib.client import encode
+from lib.grpc_client import message
 from lib.outcome import fail
 
 GOAL_SECONDS, GOAL_MIB = 10, 256
@@ -84,11 +85,9 @@ async def write(url: str, lives: range) -> None:
 def put(kind: str, namespace: str, name: str, size: int) -> bytes:
     """The UID of an object is its padded name, and its owner's name is its own without the last part."""
     uid, owner = (text.encode().rjust(36, b"0") for text in (name, name.rpartition("-")[0]))
-    metadata = field(1, name.encode()) + field(3, namespace.encode()) + field(5, uid)
-    content = f"{time.time_ns()} ".encode() + FILLER[: size - 200]
-    metadata += field(12, field(1, b"content") + field(2, content)) + field(13, field(4, owner))
-    version = {"Pod": b"v1", "Lease": b"coordination.k8s.io/v1"}.get(kind, b"apps/v1")
-    value = b"k8s\0" + field(1, field(1, version) + field(2, kind.encode())) + field(2, field(1, metadata))
+    content = message((1, b"content"), (2, f"{time.time_ns()} ".encode() + FILLER[: size - 200]))
+    metadata = message((1, name.encode()), (3, namespace.encode()), (5, uid), (12, content), (13, message((4, owner))))
+    value = stored_object(kind, message((1, metadata)))
     return request("put", f'{{"key":"{key(kind, namespace, name)}","value":"{encode(value)}"}}')
 
 
@@ -96,10 +95,9 @@ def key(kind: str, namespace: str, name: str) -> str:
     return encode(f"/registry/{kind.lower()}s/{namespace}/{name}")
 
 
-def field(number: int, content: bytes) -> bytes:
-    """Encodes a protobuf field with a number below 16 and less than 16 KiB."""
-    size = len(content)
-    return bytes([number << 3 | 2, *([size] if size < 128 else [size & 127 | 128, size >> 7])]) + content
+def stored_object(kind: str, body: bytes) -> bytes:
+    version = {"Pod": b"v1", "Secret": b"v1", "Lease": b"coordination.k8s.io/v1"}.get(kind, b"apps/v1")
+    return b"k8s\0" + message((1, message((1, version), (2, kind.encode()))), (2, body))
 
 
 def request(call: str, body: str) -> bytes:

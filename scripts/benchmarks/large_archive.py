@@ -5,7 +5,6 @@ import time
 from collections.abc import Iterator
 
 from follower import Follower, restored
-from gateway import put_all
 from harness import Options, Row, note, running
 from load import Load
 from processes import Finished, almadia, cpu_seconds
@@ -44,7 +43,7 @@ def large_archive(options: Options) -> Iterator[Row]:
         follower.wait_until_archived(member.revision())
         pairs = list(values.items())
         for first in range(0, len(pairs), 100):
-            member.http.open(f"{member.url}/v3/kv/txn", put_all(pairs[first : first + 100]), timeout=60).close()
+            member.put_all(dict(pairs[first : first + 100]))
         intact = member.revision()
         sizes = []
         for size in (revisions // 10, revisions):

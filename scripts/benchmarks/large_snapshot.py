@@ -4,11 +4,12 @@ import os
 import random
 from collections.abc import Iterator
 
-from harness import Options, Row, running
-from kube_deleted import field, key
+from harness import QUOTA_FLAG, Options, Row, running
+from kube_deleted import stored_object
 from processes import almadia
 
 from lib.client import encode
+from lib.grpc_client import message
 from lib.outcome import fail
 
 GOAL_SECONDS, GOAL_MIB = 10, 256
@@ -20,10 +21,10 @@ def large_snapshot(options: Options) -> Iterator[Row]:
     """`kube get` of one Secret from a snapshot of 2 GB."""
     count = options.size(2_000_000_000, 10_000_000) // OBJECT_BYTES
     for system, binary in options.systems().items():
-        with running(1, binary, [f"--quota-backend-bytes={8 << 30}"]) as cluster:
+        with running(1, binary, [QUOTA_FLAG]) as cluster:
             member = cluster[0]
             for written in range(0, count, BATCH):
-                member.call("kv/txn", success=[{"request_put": secret(written + at)} for at in range(BATCH)])
+                member.put_all({f"/registry/secrets/shop/s{at}": secret(at) for at in range(written, written + BATCH)})
                 # etcd fills its pages less.
                 if system == "etcd" and int(member.call("maintenance/status")["dbSize"]) >= count * OBJECT_BYTES:
                     break
@@ -50,8 +51,6 @@ def content(number: int) -> bytes:
     return random.Random(number).randbytes(CONTENT_BYTES)
 
 
-def secret(number: int) -> dict[str, str]:
-    metadata = field(1, f"s{number}".encode()) + field(3, b"shop")
-    body = field(1, metadata) + field(2, field(1, b"data") + field(2, content(number)))
-    value = b"k8s\0" + field(1, field(1, b"v1") + field(2, b"Secret")) + field(2, body)
-    return {"key": key("Secret", "shop", f"s{number}"), "value": encode(value)}
+def secret(number: int) -> bytes:
+    metadata, data = message((1, b"s%d" % number), (3, b"shop")), message((1, b"data"), (2, content(number)))
+    return stored_object("Secret", message((1, metadata), (2, data)))

@@ -7,11 +7,11 @@ import os
 import statistics
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from harness import ETCD_FLAGS, Options, Row, TableRow, note, running
+from harness import Options, Row, TableRow, note, running
 from load import Load, expect_no_failures
 from manual import compared
 from plot import Point, plot_latency
@@ -21,13 +21,11 @@ from lib.cluster import Cluster
 from lib.member import ALMADIA
 from lib.process import run
 
-OURS, UNDELAYED, BASELINE = "Almadia", "without the batch delay", "baseline"
+OURS, UNDELAYED = "Almadia", "without the batch delay"
 RATES = [100, 1000, 3000, 6000, 10_000]
 # The puts overwrite this many keys.
 HOT_KEYS = 1000
 NO_JOB = "no other work"
-# The binary and the flags of each system.
-Systems = dict[str, tuple[str, Sequence[str]]]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -68,7 +66,7 @@ def one_member(options: Options) -> Iterator[Row]:
 
 def at_rates(size: int, options: Options) -> Iterator[Row]:
     curves: dict[str, list[Point]] = {name: [] for name in options.systems()}
-    with clusters_of(systems(options) | {UNDELAYED: (ALMADIA, ["--max-batch-delay=0"])}, size) as clusters:
+    with clusters_of(options, size, undelayed=True) as clusters:
         for rate in RATES[: options.size(len(RATES), 1)]:
             # A p99 needs several hundred samples.
             seconds = options.size(max(2, 500 // rate), 1)
@@ -92,7 +90,7 @@ def at_rates(size: int, options: Options) -> Iterator[Row]:
 
 def closed_loop(options: Options) -> Iterator[Row]:
     """The rate of clients that send requests in a loop, on three members."""
-    with clusters_of(systems(options), 3) as clusters:
+    with clusters_of(options, 3) as clusters:
         for title, workload, clients in CLOSED_LOOPS:
             load = {"clients": options.size(clients, 4), "target": "any" if clients > 1 else "leader"}
             samples = alternate(clusters, options, workload, duration=options.size(2, 1), **load)
@@ -109,8 +107,8 @@ def closed_loop(options: Options) -> Iterator[Row]:
 def background(options: Options) -> Iterator[Row]:
     """2,000 puts/s on three members during a snapshot and a backup of 600,000 keys."""
     keys, seconds = options.size(600_000, 2000), options.size(12, 1)
-    for name, (binary, flags) in systems(options).items():
-        with running(3, binary, flags) as cluster, ThreadPoolExecutor() as pool:
+    for name, binary in options.systems(baseline=True).items():
+        with running(3, binary) as cluster, ThreadPoolExecutor() as pool:
             preload(cluster, HOT_KEYS + keys, 400)
             for title, job in jobs(cluster, is_etcd=name == "etcd").items():
                 os.sync()
@@ -138,11 +136,11 @@ def jobs(cluster: Cluster, is_etcd: bool) -> dict[str, Callable[[], object]]:
     if etcdctl := os.environ.get("ALMADIA_ETCDCTL_BIN"):
         # etcdctl syncs its whole file at the end, which delays every other sync on that disk.
         found["etcdctl snapshot save to another device"] = lambda: save_with(etcdctl, "/dev/shm")
-        found["etcdctl snapshot save to the members' disk"] = lambda: save_with(etcdctl, cluster.root)
+        found["etcdctl snapshot save to the members' disk"] = lambda: save_with(etcdctl, leader.root)
     else:
         note("SKIPPED: etcdctl snapshot save, because ALMADIA_ETCDCTL_BIN is not set")
     if not is_etcd:
-        found["almadia snapshot save"] = lambda: save_with(ALMADIA, cluster.root)
+        found["almadia snapshot save"] = lambda: save_with(ALMADIA, leader.root)
     return found
 
 
@@ -154,15 +152,13 @@ def timed(job: Callable[[], object]) -> float:
     return time.monotonic() - began
 
 
-def systems(options: Options) -> Systems:
-    found: Systems = {name: (binary, ETCD_FLAGS * (name == "etcd")) for name, binary in options.systems().items()}
-    return found | ({BASELINE: (options.baseline, [])} if options.baseline else {})
-
-
 @contextlib.contextmanager
-def clusters_of(wanted: Systems, size: int) -> Iterator[dict[str, Cluster]]:
+def clusters_of(options: Options, size: int, undelayed: bool = False) -> Iterator[dict[str, Cluster]]:
     with contextlib.ExitStack() as stack:
-        clusters = {name: stack.enter_context(running(size, *system)) for name, system in wanted.items()}
+        systems = options.systems(baseline=True)
+        clusters = {name: stack.enter_context(running(size, binary)) for name, binary in systems.items()}
+        if undelayed:
+            clusters[UNDELAYED] = stack.enter_context(running(size, flags=["--max-batch-delay=0"]))
         for cluster in clusters.values():
             preload(cluster, HOT_KEYS, 256)
         yield clusters

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from harness import TableRow
+from harness import TableRow, markdown
 
 from lib.outcome import fail
 
@@ -34,7 +34,7 @@ def rewritten_pages(rows: Iterable[TableRow]) -> dict[Path, str]:
         cells |= {column: cell for column, cell in row.cells.items() if column != "baseline"}
 
     def replace(region: re.Match[str]) -> str:
-        return f"{region[1]}\n{markdown(tables[region[2]])}\n{region[3]}" if region[2] in tables else region[0]
+        return f"{region[1]}\n{table_text(tables[region[2]])}\n{region[3]}" if region[2] in tables else region[0]
 
     texts = {page: page.read_text() for page in PAGES}
     if missing := set(tables) - {region[2] for region in REGION.finditer(texts[PAGES[0]])}:
@@ -42,8 +42,7 @@ def rewritten_pages(rows: Iterable[TableRow]) -> dict[Path, str]:
     return {page: REGION.sub(replace, text) for page, text in texts.items()}
 
 
-def markdown(table: Mapping[str, Mapping[str, str]]) -> str:
+def table_text(table: Mapping[str, Mapping[str, str]]) -> str:
     columns = list(dict.fromkeys(column for cells in table.values() for column in cells))
-    lines = [["", *columns], ["---"] * (len(columns) + 1)]
-    lines += [[label, *(cells.get(column, "Not measured") for column in columns)] for label, cells in table.items()]
-    return "".join(f"| {' | '.join(line)} |\n" for line in lines)
+    rows = ([label, *(cells.get(column, "Not measured") for column in columns)] for label, cells in table.items())
+    return markdown(["", *columns], rows)

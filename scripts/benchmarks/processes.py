@@ -10,7 +10,7 @@ import tempfile
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from harness import Row
 
@@ -72,15 +72,23 @@ def cpu_seconds(pid: int | None) -> float:
     return time.clock_gettime(~pid << 3 | 2)
 
 
-def thread_cpu_seconds(pid: int | None) -> dict[str, float]:
-    """Returns the CPU time of each running thread, by "NAME/ID"."""
-    threads = {}
+class Thread(NamedTuple):
+    id: str
+    name: str
+    cpu_seconds: float
+    switches: int
+
+
+def threads(pid: int | None) -> Iterator[Thread]:
     for task in Path(f"/proc/{pid}/task").iterdir():
         with contextlib.suppress(OSError):
-            stat = (task / "stat").read_text()
-            name, _, fields = stat.partition("(")[2].rpartition(")")
-            threads[f"{name}/{task.name}"] = sum(map(int, fields.split()[11:13])) / os.sysconf("SC_CLK_TCK")
-    return threads
+            run_ns, _, switches = map(int, (task / "schedstat").read_text().split())
+            yield Thread(task.name, (task / "comm").read_text().strip(), run_ns / 1e9, switches)
+
+
+def thread_cpu_seconds(pid: int | None) -> dict[str, float]:
+    """Returns the CPU time of each running thread, by "NAME/ID"."""
+    return {f"{thread.name}/{thread.id}": thread.cpu_seconds for thread in threads(pid)}
 
 
 def process_field(pid: int | None, file: str, label: str) -> int:
@@ -99,9 +107,11 @@ class MemberUsage:
     def __init__(self, members: Iterable[Member]) -> None:
         self._before = {member: cpu_seconds(member.pid) for member in members}
 
+    def cpu_seconds(self) -> float:
+        return sum(cpu_seconds(member.pid) - before for member, before in self._before.items() if member.pid)
+
     def cpu(self) -> str:
-        used = sum(cpu_seconds(member.pid) - before for member, before in self._before.items() if member.pid)
-        return f"members {used:.1f} s"
+        return f"members {self.cpu_seconds():.1f} s"
 
     def memory(self) -> str:
         peaks = [peak_memory_mib(member.pid) for member in self._before if member.pid]

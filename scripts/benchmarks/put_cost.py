@@ -1,13 +1,12 @@
 """Counts the context switches of a put, and measures the CPU time that the store's threads spend on it."""
 
 import collections
-import contextlib
 import statistics
 from collections.abc import Iterator
-from pathlib import Path
 
 import latency
 from harness import Options, Row
+from processes import threads
 
 from lib.cluster import Cluster
 
@@ -17,7 +16,7 @@ STORE_THREADS = ("apply", "keeper")
 
 def put_cost(options: Options) -> Iterator[Row]:
     """Context switches per put at 1,000 puts/s, and the store's CPU time per put with 1,024 clients."""
-    with latency.clusters_of(latency.systems(options), 3) as clusters:
+    with latency.clusters_of(options, 3) as clusters:
         yield _row("1,000 puts/s", SWITCHES, clusters, options, rate=options.size(1000, 100))
         ours = {name: cluster for name, cluster in clusters.items() if name != "etcd"}
         yield _row("1,024 clients", STORE_US, ours, options)
@@ -38,11 +37,6 @@ def _row(title: str, counter: str, clusters: dict[str, Cluster], options: Option
 
 def _counters(cluster: Cluster) -> dict[str, float]:
     """Returns the totals of all members. Context switches include preemptions."""
-    totals = {SWITCHES: 0.0, STORE_US: 0.0}
-    for thread in (thread for member in cluster for thread in Path(f"/proc/{member.pid}/task").iterdir()):
-        with contextlib.suppress(OSError):
-            run_ns, _, switches = map(int, (thread / "schedstat").read_text().split())
-            totals[SWITCHES] += switches
-            if (thread / "comm").read_text().strip() in STORE_THREADS:
-                totals[STORE_US] += run_ns / 1000
-    return totals
+    running = [thread for member in cluster for thread in threads(member.pid)]
+    store_seconds = sum(thread.cpu_seconds for thread in running if thread.name in STORE_THREADS)
+    return {SWITCHES: sum(thread.switches for thread in running), STORE_US: store_seconds * 1e6}

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator, Mapping
 
 from harness import Options, Row, TableRow, running
-from latency import clusters_of, preload, systems
+from latency import clusters_of, preload
 from load import Load
 from manual import compared, number
 from processes import resident_mib
@@ -18,7 +18,7 @@ from lib.outcome import retryable
 
 def failover(options: Options) -> Iterator[Row]:
     """The time without writes after SIGKILL of the leader, at 500 puts/s."""
-    with clusters_of(systems(options), 3) as clusters:
+    with clusters_of(options, 3) as clusters:
         gaps: dict[str, list[float]] = {name: [] for name in clusters}
         for _ in range(options.size(5, 1)):
             for name, cluster in clusters.items():
@@ -40,8 +40,8 @@ def footprint(options: Options) -> Iterator[Row]:
     labels = ["Resident memory, MiB", "Files, MiB", "Restart after SIGKILL, s"]
     figures: dict[str, dict[str, float]] = {label: {} for label in labels}
     memory, files, restart = figures.values()
-    for name, system in systems(options).items():
-        with running(1, *system) as cluster:
+    for name, binary in options.systems(baseline=True).items():
+        with running(1, binary) as cluster:
             preload(cluster, options.size(1_000_000, 2000), 256)
             # For the last checkpoint, and for freed memory to be returned.
             time.sleep(options.size(5, 0))

@@ -5,7 +5,7 @@ import os
 import random
 import statistics
 import urllib.error
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from follower import Follower, restored
 from harness import Options, Row, note, running
@@ -19,48 +19,31 @@ from lib.member import Member
 from lib.outcome import fail
 
 FOLLOWER_FLAGS = ["--snapshot-every=10s"]
+FAULTS = ["dead leader", "dead follower", "store outage", "second follower", "compaction"]
 
 
-class Faults:
-    """Each fault lasts while changes are made."""
-
-    def __init__(self, cluster: Cluster, store: Bucket, follower: Follower, history: RandomHistory) -> None:
-        self._cluster, self._store, self._follower, self._history = cluster, store, follower, history
-
-    def all(self) -> list[Callable[[], contextlib.AbstractContextManager[None]]]:
-        return [self._dead_leader, self._dead_follower, self._store_outage, self._second_follower, self._compaction]
-
-    @contextlib.contextmanager
-    def _dead_leader(self) -> Iterator[None]:
-        self._cluster.leader().kill()
-        self._cluster.wait()
-        yield
-        self._cluster.start()
-
-    @contextlib.contextmanager
-    def _dead_follower(self) -> Iterator[None]:
-        self._follower.kill()
-        yield
-        self._follower.start()
-
-    @contextlib.contextmanager
-    def _store_outage(self) -> Iterator[None]:
-        self._store.kill()
-        yield
-        self._store.start()
-
-    @contextlib.contextmanager
-    def _second_follower(self) -> Iterator[None]:
-        with Follower(self._cluster, self._store, *FOLLOWER_FLAGS):
+@contextlib.contextmanager
+def injected(fault: str, cluster: Cluster, store: Bucket, follower: Follower, revision: int) -> Iterator[None]:
+    """The fault lasts while the block makes the changes after `revision`."""
+    match fault:
+        case "dead leader":
+            cluster.leader().kill()
+            cluster.wait()
             yield
-
-    @contextlib.contextmanager
-    def _compaction(self) -> Iterator[None]:
-        # A compaction that overtook the follower would rightly leave a gap.
-        revision = self._history.model.now.revision
-        self._follower.wait_until_archived(revision)
-        self._cluster.leader().call("kv/compaction", revision=revision)
-        yield
+            cluster.start()
+        case "dead follower" | "store outage":
+            process = follower if fault == "dead follower" else store
+            process.kill()
+            yield
+            process.start()
+        case "second follower":
+            with Follower(cluster, store, *FOLLOWER_FLAGS):
+                yield
+        case "compaction":
+            # A compaction that overtook the follower would rightly leave a gap.
+            follower.wait_until_archived(revision)
+            cluster.leader().call("kv/compaction", revision=revision)
+            yield
 
 
 def restore_points(options: Options) -> Iterator[Row]:
@@ -75,12 +58,12 @@ def restore_points(options: Options) -> Iterator[Row]:
     ):
         follower.wait_until_archived(cluster[0].revision())
         history = RandomHistory(cluster, rng)
-        faults = Faults(cluster, store, follower, history).all() * options.size(2, 1)
+        faults = FAULTS * options.size(2, 1)
         rng.shuffle(faults)
         expiring = set()
         for number, fault in enumerate(faults):
             history.put()
-            with fault():
+            with injected(fault, cluster, store, follower, history.model.now.revision):
                 for _ in range(options.size(300, 40)):
                     history.change()
                 if number % 3 == 0:
@@ -112,9 +95,7 @@ def restore_points(options: Options) -> Iterator[Row]:
 def check(member: Member, expected: State) -> None:
     if difference := read_state(member).difference(expected):
         fail(f"after a restore to revision {expected.revision}, {difference}")
-    member.call("auth/role/add", name="root")
-    member.call("auth/user/add", name="root", options={"no_password": True})
-    member.call("auth/user/grant", user="root", role="root")
+    member.add_user("root", "root")
     member.call("auth/enable")
     for user, password in expected.passwords.items():
         try:

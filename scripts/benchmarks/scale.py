@@ -12,12 +12,12 @@ docs/guides/bench.md explains the measurements.
 from harness import note
 from scale_options import parse_options
 from scale_report import report
-from scale_run import backup, large_member, soak
+from scale_run import SCHEDULES, under_load
 from write_cost import write_cost
 
 from lib.outcome import make_timeouts_retryable, retryable
 
-BENCHMARKS = {"soak": soak, "backup": backup, "large-member": large_member, "write-cost": write_cost}
+BENCHMARKS = dict.fromkeys(SCHEDULES, under_load) | {"write-cost": write_cost}
 
 
 def main() -> None:

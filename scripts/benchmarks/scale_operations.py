@@ -28,11 +28,6 @@ POLL_SECONDS = 0.25
 CALL_TIMEOUT_SECONDS = 10
 
 
-def client_flags(cluster: Cluster) -> list[str]:
-    tls = cluster.certificates
-    return [f"--cacert={tls.ca}", f"--cert={tls.client_cert}", f"--key={tls.client_key}"] if tls else []
-
-
 class Operations:
     """Each operation returns a description of its subject. A step that takes too long is a missed deadline."""
 
@@ -42,11 +37,11 @@ class Operations:
         self._timeout = 120 if options.short else 1800
 
     def backup(self) -> str:
-        member = self._follower()
+        member = self._cluster.follower()
         # It stays until the end, because deleting it can stall the disk of the members.
         directory = tempfile.mkdtemp(dir=member.root)
         command = [self._options.generator, "backup", "create", directory, f"--endpoints={member.url}"]
-        command += ["--timeout=5m", *client_flags(self._cluster)]
+        command += ["--timeout=5m", *self._cluster.client_flags]
         if self._options.backup_rate:
             command.append(f"--max-rate={self._options.backup_rate}")
         run(*command, timeout=self._timeout)
@@ -54,7 +49,7 @@ class Operations:
         return f"{member.name}, {size / 1e9:.2f} GB"
 
     def transfer_leadership(self) -> str:
-        target = self._follower()
+        target = self._cluster.follower()
 
         def transfer() -> bool:
             if self._cluster.leader() is not target and (entry := self._entry(target)):
@@ -65,7 +60,7 @@ class Operations:
         return f"to {target.name}"
 
     def restart_follower(self) -> str:
-        member = self._follower()
+        member = self._cluster.follower()
         if code := member.stop():
             fail(f"member {member.name} exited with code {code} after SIGTERM")
         return self.start_stopped()
@@ -86,7 +81,7 @@ class Operations:
 
     def replace_follower(self) -> str:
         """Replaces a follower with an empty member at the same URLs, which joins as a learner and is promoted."""
-        member = self._follower()
+        member = self._cluster.follower()
 
         # A call that timed out may have been applied, so each step first reads the member list.
         def remove() -> object:
@@ -110,10 +105,6 @@ class Operations:
         self._retry("promote the learner", promote, pause=1)
         self._wait_for_read(member)
         return member.name
-
-    def _follower(self) -> Member:
-        leader = self._cluster.leader()
-        return next(member for member in self._cluster.responsive() if member is not leader)
 
     def _call_leader(self, path: str, **request: object) -> Record:
         response: Record = self._cluster.leader().call(path, CALL_TIMEOUT_SECONDS, **request)

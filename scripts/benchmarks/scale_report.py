@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import scale_operations as names
-from harness import Row
+from harness import Row, markdown
 from scale_samples import Record, read_records
 
 P99_MS_MAX, LAG_MS_MAX, GAP_MS_MAX = 50, 100, 1000
@@ -30,13 +30,8 @@ class Span:
         return bool(interval["end_seconds"] > self.start and interval["start_seconds"] < self.end)
 
 
-def markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    return "".join(f"| {' | '.join(row)} |\n" for row in [header, ["---"] * len(header), *rows])
-
-
 def goals_table(rows: Iterable[Row], is_short: bool) -> str:
-    verdicts: dict[bool | None, str] = {} if is_short else {True: "yes", False: "**no**"}
-    cells = ([row.measurement, row.goal, row.result, verdicts.get(row.is_met, "")] for row in rows)
+    cells = ([row.measurement, row.goal, row.result, row.verdict(is_short)] for row in rows)
     return markdown(["Measurement", "Goal", "Result", "Met"], cells)
 
 

@@ -11,13 +11,14 @@ from collections.abc import Callable
 
 import scale_operations as names
 from harness import Row, note
-from scale_operations import Operations, client_flags
+from scale_operations import Operations
 from scale_options import ScaleOptions
 from scale_report import report
-from scale_samples import Journal, highest_term, read_records, sampling
+from scale_samples import Journal, read_records, sample_all
 
 from lib.cluster import Cluster, MemberSpec
 from lib.outcome import RETRYABLE, Outcome, fail, is_timeout, retryable
+from lib.probe import repeated
 from lib.process import environment
 
 # For the estimate of disk space: a key, the lease and the pods of a node, an average write, and the WAL.
@@ -27,49 +28,19 @@ CRASHES_MAX = 3
 # After the load, the generator waits for responses and events, and counts the objects. It is killed after this time.
 DRAIN_SECONDS = 300
 PROGRESS_SECONDS = 60
-
-
-def soak(options: ScaleOptions) -> list[Row]:
-    def script(run: ScaleRun) -> None:
-        operations = Operations(run.cluster, options)
-        # In an hour, these times lie between the compactions.
-        for fraction, name, operation in [
-            (0.20, names.BACKUP, operations.backup),
-            (0.37, names.TRANSFER, operations.transfer_leadership),
-            (0.45, names.FOLLOWER_RESTART, operations.restart_follower),
-            (0.53, names.LEADER_KILL, operations.kill_leader),
-            (0.53, names.LEADER_RESTART, operations.start_stopped),
-            (0.62, names.REPLACEMENT, operations.replace_follower),
-        ]:
-            run.wait_until(fraction * options.seconds)
-            run.perform(name, operation)
-        run.wait_for_end()
-
-    return _measure(options, 3, script)
-
-
-def backup(options: ScaleOptions) -> list[Row]:
-    def script(run: ScaleRun) -> None:
-        run.wait_until(0.15 * options.seconds)
-        run.perform(names.BACKUP, Operations(run.cluster, options).backup)
-        run.wait_for_end()
-
-    return _measure(options, 3, script)
-
-
-def large_member(options: ScaleOptions) -> list[Row]:
-    def script(run: ScaleRun) -> None:
-        run.wait_for_end()
-        member = run.cluster[0]
-        stops: dict[str, Callable[[], object]] = {names.CRASH_RESTART: member.kill, names.CLEAN_RESTART: member.stop}
-        for name, stop in stops.items():
-            revision = member.revision()
-            stop()
-            run.perform(name, Operations(run.cluster, options).start_stopped)
-            if member.revision() < revision:
-                run.add_problem(f"the {name} lost revision {revision}")
-
-    return _measure(options, 1, script)
+# When each operation begins, as a share of the load's duration. In an hour, these times lie between the compactions.
+SCHEDULES = {
+    "soak": [
+        (0.20, names.BACKUP, Operations.backup),
+        (0.37, names.TRANSFER, Operations.transfer_leadership),
+        (0.45, names.FOLLOWER_RESTART, Operations.restart_follower),
+        (0.53, names.LEADER_KILL, Operations.kill_leader),
+        (0.53, names.LEADER_RESTART, Operations.start_stopped),
+        (0.62, names.REPLACEMENT, Operations.replace_follower),
+    ],
+    "backup": [(0.15, names.BACKUP, Operations.backup)],
+    "large-member": [],
+}
 
 
 class ScaleRun:
@@ -84,7 +55,7 @@ class ScaleRun:
         self._crash_counts: collections.Counter[str] = collections.Counter()
         self._started_at = time.monotonic()
         self._next_progress = float(PROGRESS_SECONDS)
-        command = [options.generator, "bench", "kubernetes", f"--endpoints={cluster.endpoints}", *client_flags(cluster)]
+        command = [options.generator, "bench", "kubernetes", f"--endpoints={cluster.endpoints}", *cluster.client_flags]
         command += [f"--nodes={options.nodes}", f"--objects={options.objects}", f"--duration={options.seconds}s"]
         command += [f"--object-bytes={options.object_bytes}", f"--compaction-interval={options.compaction_seconds}s"]
         command += [f"--api-servers={len(cluster.members)}", "--interval=1s", "--output=json", "--timeout=1m"]
@@ -105,7 +76,7 @@ class ScaleRun:
             fail(f"the generator exited with code {self.generator.returncode} before the load")
         note(f"the load starts after {self.elapsed():.0f} s")
         self._started_at = time.monotonic()
-        self._journal.add("term", term=highest_term(self.cluster))
+        self._journal.add("term", term=self.cluster.term())
 
     def wait_until(self, seconds: float) -> None:
         """Waits until this time of the load, or until the generator has exited."""
@@ -121,19 +92,19 @@ class ScaleRun:
     def wait_for_end(self) -> None:
         self.wait_until(self._options.seconds + DRAIN_SECONDS)
         self._restart_crashed()
-        self._journal.add("term", term=highest_term(self.cluster))
+        self._journal.add("term", term=self.cluster.term())
         if (code := self.generator.poll()) != 0:
             self.add_problem("the generator did not end" if code is None else f"the generator exited with code {code}")
         for summary in read_records(self._timeline)["summary"]:
             if summary["failed"] or summary["dropped"]:
                 self.add_problem(f"requests failed or were dropped; errors: {summary['errors']}", is_late=True)
 
-    def perform(self, name: str, operation: Callable[[], str]) -> None:
+    def perform(self, name: str, operation: Callable[[Operations], str]) -> None:
         note(f"{self.elapsed():.0f} s: {name}")
-        self._journal.add("operation_start", name=name, term=highest_term(self.cluster))
+        self._journal.add("operation_start", name=name, term=self.cluster.term())
         began, subject = time.monotonic(), None
         try:
-            subject = operation()
+            subject = operation(Operations(self.cluster, self._options))
         except Outcome as outcome:
             self.add_problem(f"{name}: {outcome.message.splitlines()[0]}", is_late=outcome.code == RETRYABLE)
         except Exception as error:  # noqa: BLE001 - the rest of the run is still worth measuring
@@ -146,7 +117,16 @@ class ScaleRun:
                     member.spawn()
         # The backlog that an operation has caused belongs to the operation.
         self.wait_until(self.elapsed() + min(10, max(1, self._options.seconds / 60)))
-        self._journal.add("operation_end", name=name, subject=subject, seconds=seconds, term=highest_term(self.cluster))
+        self._journal.add("operation_end", name=name, subject=subject, seconds=seconds, term=self.cluster.term())
+
+    def restart_only_member(self) -> None:
+        (member,) = self.cluster
+        for name, stop in (names.CRASH_RESTART, member.kill), (names.CLEAN_RESTART, member.stop):
+            revision = member.revision()
+            stop()
+            self.perform(name, Operations.start_stopped)
+            if member.revision() < revision:
+                self.add_problem(f"the {name} lost revision {revision}")
 
     def add_problem(self, description: str, is_late: bool = False) -> None:
         note(description)
@@ -164,7 +144,8 @@ class ScaleRun:
                     member.spawn()
 
 
-def _measure(options: ScaleOptions, members_count: int, script: Callable[[ScaleRun], None]) -> list[Row]:
+def under_load(options: ScaleOptions) -> list[Row]:
+    members_count = 1 if options.name == "large-member" else 3
     _check_free_space(options, members_count)
     journal = Journal(options.out / "samples.jsonl")
     journal.add("options", **dataclasses.asdict(options), cores=len(os.sched_getaffinity(0)))
@@ -177,9 +158,15 @@ def _measure(options: ScaleOptions, members_count: int, script: Callable[[ScaleR
             run = ScaleRun(cluster, options, journal)
             stack.callback(run.generator.wait)
             stack.callback(run.generator.kill)
-            stack.enter_context(sampling(cluster, run.generator.pid, journal, 5 if options.seconds >= 300 else 1))
+            pause = 5 if options.seconds >= 300 else 1
+            stack.enter_context(repeated(lambda: sample_all(cluster, run.generator.pid, journal), pause))
             run.wait_for_start()
-            script(run)
+            for share, name, operation in SCHEDULES[options.name]:
+                run.wait_until(share * options.seconds)
+                run.perform(name, operation)
+            run.wait_for_end()
+            if members_count == 1:
+                run.restart_only_member()
     finally:
         rows = report(options.out)
     if run.problems:

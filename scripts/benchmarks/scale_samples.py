@@ -2,24 +2,23 @@
 
 import collections
 import contextlib
-import http.client
 import json
 import os
 import threading
 import time
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 from processes import cpu_seconds, process_field, thread_cpu_seconds
 
+from lib.client import REQUEST_ERRORS
 from lib.cluster import Cluster
 from lib.member import Member
 
 Record = dict[str, Any]
 
 # What a call or a read of /proc raises while the member is down, starting or exiting.
-UNAVAILABLE = (OSError, http.client.HTTPException, ValueError, LookupError)
+UNAVAILABLE = (*REQUEST_ERRORS, ValueError, LookupError)
 CALL_TIMEOUT_SECONDS = 3
 # These explain a high latency, so they keep their labels.
 LABELLED_METRICS = ("almadia_write_stage_seconds", "almadia_background_seconds")
@@ -48,36 +47,13 @@ def read_records(*paths: Path) -> dict[str, list[Record]]:
     return records
 
 
-def highest_term(cluster: Cluster) -> int:
-    """Returns 0 if no member responds."""
-    term = 0
-    for member in cluster.responsive():
+def sample_all(cluster: Cluster, generator_pid: int, journal: Journal) -> None:
+    for member in cluster:
+        with contextlib.suppress(*UNAVAILABLE, AttributeError):  # Another thread may clear `member.process`.
+            journal.add("sample", name=member.name, **_process_sample(member.pid), **_member_sample(member))
+    for name, pid in {"generator": generator_pid, "script": os.getpid()}.items():
         with contextlib.suppress(*UNAVAILABLE):
-            term = max(term, int(member.call("maintenance/status", CALL_TIMEOUT_SECONDS)["raftTerm"]))
-    return term
-
-
-@contextlib.contextmanager
-def sampling(cluster: Cluster, generator_pid: int, journal: Journal, interval_seconds: float) -> Iterator[None]:
-    """Samples the members, the generator and this script in the background."""
-    stop = threading.Event()
-
-    def sample_all() -> None:
-        while not stop.wait(interval_seconds):
-            for member in cluster:
-                with contextlib.suppress(*UNAVAILABLE, AttributeError):  # Another thread may clear `member.process`.
-                    journal.add("sample", name=member.name, **_process_sample(member.pid), **_member_sample(member))
-            for name, pid in {"generator": generator_pid, "script": os.getpid()}.items():
-                with contextlib.suppress(*UNAVAILABLE):
-                    journal.add("sample", name=name, **_process_sample(pid))
-
-    thread = threading.Thread(target=sample_all, daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        thread.join()
+            journal.add("sample", name=name, **_process_sample(pid))
 
 
 def _process_sample(pid: int | None) -> Record:

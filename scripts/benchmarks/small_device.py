@@ -8,10 +8,10 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from harness import Options, Row, TableRow, running
-from processes import resident_mib
+from processes import MemberUsage, resident_mib
 
 from lib.cluster import Cluster
-from lib.outcome import fail, skip
+from lib.outcome import skip
 
 PUTS_PER_SECOND, KEY_COUNT, VALUE_BYTES = 3, 30, 600
 SECONDS_PER_DAY = 86_400
@@ -35,7 +35,7 @@ def measure(size: int, title: str, options: Options) -> Iterator[Row]:
         label = f"{measurement}, {title}"
         return Row(label, "below etcd", result, is_met=is_met, published=TableRow("small-device", label, cells))
 
-    systems = options.systems() | ({"baseline": options.baseline} if options.baseline else {})
+    systems = options.systems(baseline=True)
     with contextlib.ExitStack() as stack:
         clusters = {name: stack.enter_context(running(size, binary)) for name, binary in systems.items()}
         # The work that follows a start is not idle work.
@@ -49,33 +49,19 @@ def measure(size: int, title: str, options: Options) -> Iterator[Row]:
 
 
 def cpu_percent(clusters: Mapping[str, Cluster], seconds: float) -> dict[str, float]:
-    began, before = time.monotonic_ns(), {name: thread_cpu_ns(cluster) for name, cluster in clusters.items()}
+    began, usage = time.monotonic(), {name: MemberUsage(cluster) for name, cluster in clusters.items()}
     time.sleep(seconds)
-    percent = {}
-    for name, cluster in clusters.items():
-        used_ns = sum(ns - before[name].get(thread, 0) for thread, ns in thread_cpu_ns(cluster).items())
-        percent[name] = 100 * used_ns / (time.monotonic_ns() - began) / len(cluster.members)
-    return percent
-
-
-def thread_cpu_ns(cluster: Cluster) -> dict[str, int]:
-    """Returns the CPU time by thread ID. The 10 ms ticks of /proc/PID/stat are too coarse for an idle process."""
-    cluster.check_running()
-    threads = {}
-    for member in cluster:
-        for task in Path(f"/proc/{member.pid}/task").iterdir():
-            with contextlib.suppress(OSError):
-                threads[task.name] = int((task / "schedstat").read_text().split()[0])
-    return threads or fail("this kernel has no /proc/PID/schedstat")
+    elapsed = time.monotonic() - began
+    return {name: 100 * usage[name].cpu_seconds() / elapsed / len(clusters[name].members) for name in clusters}
 
 
 def gigabytes_per_day(cluster: Cluster, put_count: int) -> float:
-    rng, before = random.Random(1), device_bytes_written(cluster.root)
+    rng, before = random.Random(1), device_bytes_written(cluster[0].root)
     for number in range(put_count):
         next_put = time.monotonic() + 1 / PUTS_PER_SECOND
         cluster[0].put(f"key-{number % KEY_COUNT}", rng.randbytes(VALUE_BYTES))
         time.sleep(max(0, next_put - time.monotonic()))
-    bytes_per_put = (device_bytes_written(cluster.root) - before) / put_count / len(cluster.members)
+    bytes_per_put = (device_bytes_written(cluster[0].root) - before) / put_count / len(cluster.members)
     return bytes_per_put * PUTS_PER_SECOND * SECONDS_PER_DAY / 1e9
 
 

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterator
 
 from gateway import Connection, Rejected, at_rate, percentile
-from harness import ETCD_FLAGS, Options, Row, TableRow, running
+from harness import Options, Row, TableRow, running
 from latency import preload
 from load import Load
 from processes import MemberUsage, almadia, preferred
@@ -63,8 +63,7 @@ class Result:
 def tenants(options: Options) -> Iterator[Row]:
     """100 tenants with users and quotas, of which one floods."""
     count = options.size(100, 6)
-    systems = options.systems() | ({"baseline": options.baseline} if options.baseline else {})
-    results = {name: measure(name, binary, count, options) for name, binary in systems.items()}
+    results = {name: measure(name, binary, count, options) for name, binary in options.systems(baseline=True).items()}
     for name, result in results.items():
         periods = {"No flood": result.quiet, "A flood": result.flooded, "Costly transactions": result.beside_costly}
         for label, period in periods.items():
@@ -97,15 +96,15 @@ def tenants(options: Options) -> Iterator[Row]:
 def measure(name: str, binary: str, count: int, options: Options) -> Result:
     is_etcd, seconds = name == "etcd", options.size(8, 2)
     prefixes = {f"tenant{number}": f"/tenants/{number}/" for number in range(count - 1)}
-    with running(binary=binary, flags=["--bcrypt-cost=4", *(ETCD_FLAGS if is_etcd else [])]) as cluster:
+    with running(binary=binary, flags=["--bcrypt-cost=4"]) as cluster:
         leader = cluster.leader()
         keys, quota_bytes = options.size(10_000, 500), options.size(32, 2) << 20
         preload(cluster, keys, 1024)
         for user, prefix in (prefixes | {NOISY: NOISY_PREFIX}).items():
-            add_user(leader, user, prefix)
+            leader.add_user(user, PASSWORD, permType="READWRITE", **prefix_range(prefix))
             if not is_etcd:
                 almadia("quota", "set", prefix, f"--bytes={quota_bytes}", f"--endpoints={leader.url}")
-        add_user(leader, "root", "/")
+        leader.add_user("root", PASSWORD)
         leader.call("auth/enable")
         log_in = {user: leader.call("auth/authenticate", name=user, password=PASSWORD)["token"] for user in prefixes}
         tokens = {prefix: log_in[user] for user, prefix in prefixes.items()}
@@ -130,13 +129,6 @@ def measure(name: str, binary: str, count: int, options: Options) -> Result:
         rates = f"{writes.per_second:,.0f} writes, {writes.failed_count / (seconds + 3):,.0f} refusals"
         rates += f", {lists.per_second:,.0f} lists and {events.per_second:,.0f} events"
         return Result(quiet, flooded, beside_costly, f"the flood: {rates} a second", usage.cpu(), usage.memory())
-
-
-def add_user(member: Member, name: str, prefix: str) -> None:
-    member.call("auth/role/add", name=name)
-    member.call("auth/role/grant", name=name, perm={"permType": "READWRITE", **prefix_range(prefix)})
-    member.call("auth/user/add", name=name, password=PASSWORD)
-    member.call("auth/user/grant", user=name, role=name)
 
 
 def flood(url: str, keys: int, seconds: int, options: Options) -> Iterator[Load]:

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
-from harness import ETCD_FLAGS, machine
+from harness import QUOTA_FLAG, machine
 
 from lib import launch
 from lib.binary import require_binary
@@ -41,10 +41,7 @@ def tls() -> None:
     size, limit = int(setting("MEMBERS", 3)), setting("RATIO_MAX", float("inf"))
     with Cluster(size, tls="mutual") as secure, Cluster(size) as plain:
         print(conditions(arguments, size, ALMADIA), flush=True)
-        files = secure.certificates
-        assert files
-        arguments += [f"--cacert={files.ca}", f"--cert={files.client_cert}", f"--key={files.client_key}"]
-        report = json.loads(compare({"tls": secure, "plain": plain}, [*arguments, "-o", "json"]))
+        report = json.loads(compare({"tls": secure, "plain": plain}, [*arguments, *secure.client_flags, "-o", "json"]))
     print("| load | clients | TLS: CPU µs/op | plain: CPU µs/op | TLS over plain | throughput TLS over plain |")
     print("|---" * 6 + "|")
     over = []
@@ -104,7 +101,7 @@ def etcd_report(stack: contextlib.ExitStack, binary: str, words: list[str], roun
     delay = f", a round trip of {round_trip} ms between members" if round_trip else ""
     yield f"Default settings, data on {file_system}, everything on this machine{delay}.\n"
     host = DIRECT_HOST if round_trip else LOOPBACK
-    etcd_spec = MemberSpec(binary, ["--log-level=error", *ETCD_FLAGS], host=host)
+    etcd_spec = MemberSpec(binary, ["--log-level=error", QUOTA_FLAG], host=host)
     clusters, devices = {}, {}
     for name, spec in ("almadia", MemberSpec(host=host)), ("etcd", etcd_spec):
         (root / name).mkdir()

@@ -6,13 +6,13 @@ import os
 import time
 from collections.abc import Iterator
 
-from harness import ETCD_FLAGS, Row, note
+from harness import Row, markdown, note, running
 from load import Figures, Load, expect_no_failures
 from processes import cpu_seconds, thread_cpu_seconds
 from scale_options import ScaleOptions
-from scale_report import goals_table, markdown, publish
+from scale_report import goals_table, publish
 
-from lib.cluster import Cluster, MemberSpec
+from lib.cluster import Cluster
 from lib.outcome import fail
 
 P99_MS_MAX, CPU_US_MAX, SERIAL_US_MAX = 25, 70, 5
@@ -39,11 +39,11 @@ def write_cost(options: ScaleOptions) -> list[Row]:
         f"{options.objects:,} objects of {options.object_bytes} B, for {options.seconds} s, without TLS, "
         f"clients on all members, {len(os.sched_getaffinity(0))} cores.\n"
     )
-    figures, costs = _measure(MemberSpec(options.binary, options.member_flags), options)
+    figures, costs = _measure(options.binary, options.member_flags, options)
     rows = list(_goal_rows(figures, costs, options))
     try:
         if options.etcd:
-            etcd_figures, etcd_costs = _measure(MemberSpec(options.etcd, ETCD_FLAGS), options)
+            etcd_figures, etcd_costs = _measure(options.etcd, [], options)
             rows.append(Row("etcd: puts", "", f"{etcd_figures.per_second:,.0f}/s, {etcd_figures}"))
             rows.append(Row("etcd: CPU per put, all members", "", f"{sum(cost.total for cost in etcd_costs):.1f} µs"))
     finally:
@@ -67,14 +67,13 @@ def _goal_rows(figures: Figures, costs: list[MemberCost], options: ScaleOptions)
     yield Row("busiest serial thread", f"{SERIAL_US_MAX} µs", f"{us:.1f} µs, {name}", is_met=us <= SERIAL_US_MAX)
 
 
-def _measure(spec: MemberSpec, options: ScaleOptions) -> tuple[Figures, list[MemberCost]]:
-    note(f"write-cost: measuring {spec.binary}")
+def _measure(binary: str, member_flags: list[str], options: ScaleOptions) -> tuple[Figures, list[MemberCost]]:
+    note(f"write-cost: measuring {binary}")
     warm_up = 0.5 if options.short else 3
     pods = ["--nodes=1", "--api-servers=1", f"--objects={options.objects}", f"--object-bytes={options.object_bytes}"]
     puts = ["--target=any", f"--keys={options.nodes}", f"--value-bytes={VALUE_BYTES}", f"--clients={CLIENTS}"]
     puts += [f"--rate={options.writes_per_second}"]
-    with Cluster([spec] * 3) as cluster:
-        cluster.start()
+    with running(3, binary, member_flags) as cluster:
         for workload, flags in [("kubernetes", pods + ["--compressible"] * options.compressible), ("put", puts)]:
             with Load(
                 [workload], cluster.endpoints, *flags, binary=options.generator, duration="1ms", rounds=None

@@ -4,7 +4,7 @@ import dataclasses
 import math
 from collections.abc import Iterator
 
-from harness import ETCD_FLAGS, Options, Row, running
+from harness import Options, Row, running
 from load import Figures, Load, expect_no_failures
 from processes import MemberUsage, preferred
 
@@ -25,7 +25,7 @@ class Result:
 def write_flood(options: Options) -> Iterator[Row]:
     """100 small writes a second beside 2,000 concurrent writes of 16 KiB."""
     clients = options.size(2000, 200)
-    results = {name: measure(name, binary, clients, options) for name, binary in options.systems().items()}
+    results = {name: measure(binary, clients, options) for name, binary in options.systems().items()}
     ours = results.pop("Almadia")
     if options.short:
         expect_no_failures("writes of the small client", ours.client.failures)
@@ -44,8 +44,8 @@ def write_flood(options: Options) -> Iterator[Row]:
         yield Row(f"The same on {name}", "", str(other), other.cpu, other.memory)
 
 
-def measure(name: str, binary: str, clients: int, options: Options) -> Result:
-    with running(binary=binary, flags=ETCD_FLAGS if name == "etcd" else []) as cluster:
+def measure(binary: str, clients: int, options: Options) -> Result:
+    with running(binary=binary) as cluster:
         url, usage = cluster.leader().url, MemberUsage(cluster)
         period = {"warm_up": "2s", "duration": f"{options.size(10, 2)}s", "keys": 1000}
         with Load(["put"], url, "--no-preload", clients=clients, connections=16, value_bytes=16384, **period) as flood:

@@ -27,7 +27,7 @@ sys.path[:0] = [str(Path(__file__).resolve().parents[1] / name) for name in ("",
 from lib.binary import default_to_release
 
 default_to_release()
-from harness import ETCD_FLAGS, Options, Row, main, member_spec
+from harness import Options, Row, main, member_spec
 from processes import MemberUsage, almadia
 
 from lib.client import REQUEST_ERRORS
@@ -73,10 +73,7 @@ def config_map_flood(options: Options) -> Iterator[Row]:
         skip("a tmpfs cannot be mounted in a user namespace")
     volume_mib = options.size(512, 256)
     for name, binary in options.systems().items():
-        with (
-            small_cluster(binary, volume_mib, name == "etcd") as cluster,
-            ControlPlane(cluster) as plane,
-        ):
+        with small_cluster(binary, volume_mib) as cluster, ControlPlane(cluster) as plane:
             if name != "etcd":
                 almadia("quota", "preset", "kubernetes", f"--endpoints={cluster.endpoints}")
             plane.start()
@@ -109,8 +106,8 @@ def check(seen: Observed) -> None:
 
 
 @contextlib.contextmanager
-def small_cluster(binary: str, volume_mib: int, is_etcd: bool) -> Iterator[Cluster]:
-    with Cluster([member_spec(binary, ETCD_FLAGS if is_etcd else [])] * 3) as cluster:
+def small_cluster(binary: str, volume_mib: int) -> Iterator[Cluster]:
+    with Cluster([member_spec(binary)] * 3) as cluster:
         for member in cluster:
             member.data_dir.mkdir()
             mount = f'mount -t tmpfs -o size={volume_mib}m,mode=700 tmpfs "$0" && exec "$@"'

@@ -6,6 +6,7 @@ import json
 import ssl
 import urllib.error
 import urllib.request
+from collections.abc import Mapping
 from typing import Any
 
 # What a failed request raises. An error response is a urllib.error.HTTPError, which is an OSError.
@@ -39,6 +40,14 @@ class Client:
     def log_in(self, name: str, password: str) -> None:
         self.token = {}
         self.token = {"Authorization": self.call("auth/authenticate", name=name, password=password)["token"]}
+
+    def add_user(self, name: str, password: str, **permission: str) -> None:
+        """Also adds a role of the same name, with the permission if there is one."""
+        self.call("auth/user/add", name=name, password=password)
+        self.call("auth/role/add", name=name)
+        if permission:
+            self.call("auth/role/grant", name=name, perm=permission)
+        self.call("auth/user/grant", user=name, role=name)
 
     def open(self, path: str, timeout: float = 120, **request: Any) -> http.client.HTTPResponse:
         message = urllib.request.Request(f"{self.url}/v3/{path}", json.dumps(request).encode(), self.token)
@@ -89,6 +98,11 @@ class Client:
     def put(self, key: str | bytes, value: str | bytes = "", **request: Any) -> int:
         """Returns the revision."""
         return int(self.call("kv/put", key=encode(key), value=encode(value), **request)["header"]["revision"])
+
+    def put_all(self, values: Mapping[str, str | bytes], **put: Any) -> int:
+        """Puts in one transaction, and returns its revision. Keyword arguments are fields of each put."""
+        puts = ({"key": encode(key), "value": encode(value), **put} for key, value in values.items())
+        return int(self.call("kv/txn", success=[{"request_put": one} for one in puts])["header"]["revision"])
 
     def get(self, key: str | bytes, **request: Any) -> str | None:
         found = self.call("kv/range", key=encode(key), **request).get("kvs")

@@ -142,6 +142,12 @@ class Cluster:
     def pids(self) -> str:
         return ",".join(str(member.pid) for member in self)
 
+    @property
+    def client_flags(self) -> list[str]:
+        """The TLS flags of `almadia` and of etcdctl."""
+        tls = self.certificates
+        return [f"--cacert={tls.ca}", f"--cert={tls.client_cert}", f"--key={tls.client_key}"] if tls else []
+
     def responsive(self) -> list[Member]:
         """Returns the members that run and are not paused."""
         return [member for member in self if member.pid and not member.paused]
@@ -180,6 +186,14 @@ class Cluster:
             return claims[max(claims)] if claims else None
 
         return wait_for("a leader", find, timeout)
+
+    def follower(self) -> Member:
+        leader = self.leader()
+        return next(member for member in self.responsive() if member is not leader)
+
+    def term(self) -> int:
+        """Returns the highest term, or 0 if no member responds."""
+        return max((int(member.status().get("raftTerm", 0)) for member in self.responsive()), default=0)
 
     def add(self, spec: MemberSpec | None = None) -> Member:
         """Prepares a member that joins the running cluster. The caller sends MemberAdd, then starts it."""

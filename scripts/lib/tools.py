@@ -28,6 +28,13 @@ def conda_program(name: str, package: str) -> str:
     return install(f"conda_program {name} {package}")
 
 
+def find_etcd() -> str:
+    """Returns ALMADIA_ETCD_BIN, or else builds etcd 3.7. etcdctl is in the same directory."""
+    if not (binary := os.environ.get("ALMADIA_ETCD_BIN")):
+        install(f"'{SCRIPTS}/build-etcd.sh' '{CACHE}/etcd-3.7'")
+    return binary or f"{CACHE}/etcd-3.7/bin/etcd"
+
+
 @functools.cache
 def go_program(name: str, source: Path, *flags: str, **env: str) -> Path:
     """Builds the package in `source`. The first build can take minutes; later ones find the program up to date."""

@@ -1,10 +1,10 @@
 """Reads the witness state of members from their metrics."""
 
 import contextlib
-import http.client
 import re
 import time
 
+from .client import REQUEST_ERRORS
 from .cluster import Cluster
 from .member import Member
 from .outcome import wait_for
@@ -19,9 +19,8 @@ def witness_state(member: Member) -> str | None:
     """Returns None if the member has no witness, or does not respond."""
     # Callers poll, and constant scrapes would load the members that they measure.
     time.sleep(0.2)
-    url = f"{member.url}/metrics"
-    with contextlib.suppress(OSError, http.client.HTTPException), member.http.open(url, timeout=5) as response:
-        return state_in(response.read().decode())
+    with contextlib.suppress(*REQUEST_ERRORS):
+        return state_in(member.page("/metrics", 5))
     return None
 
 

@@ -59,8 +59,7 @@ def test_detects(harm, server, start_cluster, bystander):
 
 def test_outages_with_tls_and_authentication(server, start_cluster, bystander):
     [member] = start_cluster(1, tls="mutual", binary=server, flags=["--bcrypt-cost=4"])
-    member.call("auth/user/add", name="root", password="secret")
-    member.call("auth/user/grant", user="root", role="root")
+    member.add_user("root", "secret")
     member.call("auth/enable")
     client = bystander([member], user=("root", "secret"))
     for begin, end in (member.pause, member.resume), (member.kill, member.spawn):

@@ -24,8 +24,7 @@ def test_burst(scenario, start_cluster, options):
     assert options.size >= 1000 and options.ttls >= 2
     client = go_program("bursts", SCRIPTS / "etcd/bursts")
     cluster = start_cluster(tls="server" if scenario == "connections" else "none")
-    leader = cluster.leader()
-    follower = next(member for member in cluster if member is not leader)
+    follower = cluster.follower()
     flags = [f"-endpoint={follower.url}", f"-size={options.size}", f"-ttl={options.ttl}", f"-ttls={options.ttls}"]
     flags += [f"-ca={cluster.certificates.ca}"] if cluster.certificates else []
     with subprocess.Popen([client, *flags, scenario], stdout=subprocess.PIPE, text=True) as process:
@@ -47,8 +46,7 @@ def replace_leader(cluster, follower):
 
     def other_leader():
         while (leader := cluster.leader()) is follower:
-            other = next(member for member in cluster.responsive() if member is not follower)
-            target = other.call("maintenance/status")["header"]["member_id"]
+            target = cluster.follower().call("maintenance/status")["header"]["member_id"]
             follower.call("maintenance/transfer-leadership", targetID=target)
         return leader
 

@@ -16,7 +16,6 @@ from pathlib import Path
 
 import pytest
 
-from lib.client import encode
 from lib.cluster import Cluster
 from lib.member import ALMADIA, initial_cluster
 from lib.outcome import fail, retryable, wait_for
@@ -32,8 +31,7 @@ def fill(member):
     member.call("lease/grant", ID=7, TTL=3600)
     for batch in range(TRANSACTIONS):
         keys = [f"/registry/{batch}/{number}" for number in range(PUTS_PER_TRANSACTION)]
-        puts = [{"key": encode(key), "value": encode(values.randbytes(VALUE_BYTES))} for key in keys]
-        member.call("kv/txn", success=[{"request_put": put} for put in puts])
+        member.put_all({key: values.randbytes(VALUE_BYTES) for key in keys})
     member.put("leased", lease=7)
     member.delete("/registry/0/0")
 
@@ -76,10 +74,8 @@ class Drill:
             retryable(str(error))
 
     def connection(self, member):
-        files = self.cluster.certificates
-        tls = [f"--cacert={files.ca}", f"--cert={files.client_cert}", f"--key={files.client_key}"]
         timeouts = [f"--dial-timeout={TIMEOUT_SECONDS}s", f"--command-timeout={TIMEOUT_SECONDS}s"]
-        return [f"--endpoints={member.url}", *tls, *timeouts]
+        return [f"--endpoints={member.url}", *self.cluster.client_flags, *timeouts]
 
     def etcdctl(self, member, *words, **options):
         return self.run("etcdctl", *self.connection(member), *words, **options)

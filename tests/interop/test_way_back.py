@@ -28,14 +28,10 @@ def almadia(*words, **expected):
 
 def write(member, name, batches=1):
     """Adds a user, a role, a lease and keys, and overwrites and deletes keys."""
-    member.call("auth/user/add", name=name, password=PASSWORD)
-    member.call("auth/role/add", name=name)
-    member.call("auth/role/grant", name=name, perm={"permType": "READ", "key": encode(name)})
-    member.call("auth/user/grant", user=name, role=name)
+    member.add_user(name, PASSWORD, permType="READ", key=encode(name))
     lease = member.call("lease/grant", TTL=3600 + len(name))["ID"]
     for batch in range(batches):
-        puts = [{"key": encode(f"{name}/{batch}/{number}"), "value": encode(name)} for number in range(100)]
-        member.call("kv/txn", success=[{"request_put": put} for put in puts])
+        member.put_all({f"{name}/{batch}/{number}": name for number in range(100)})
     member.call("kv/deleterange", key=encode(f"{name}/0/1"), range_end=encode(f"{name}/0/5"))
     member.put("last", name, lease=lease)
 

@@ -98,8 +98,7 @@ def take_over(pair):
 
 
 def etcdctl(store, line):
-    tls = store.certificates
-    flags = [f"--cacert={tls.ca}", f"--cert={tls.client_cert}", f"--key={tls.client_key}", "--user=root:root"]
+    flags = [*store.client_flags, "--user=root:root"]
     done = run(os.environ["ALMADIA_ETCDCTL_BIN"], f"--endpoints={store.endpoints}", *flags, *line.split(), code=None)
     if done.returncode:
         retryable(f"etcdctl {line}: {done.stderr}")

@@ -1,14 +1,11 @@
 """Runs etcdctl through etcd's own `grpc-proxy` and `gateway`."""
 
 import abc
-import os
-import subprocess
 from pathlib import Path
 
 from lib.member import LOOPBACK, free_port
-from lib.outcome import skip
 from lib.process import run
-from lib.tools import SCRIPTS
+from lib.tools import find_etcd
 
 from .program import Program
 
@@ -19,21 +16,13 @@ class Proxy(Program):
         """Returns the subcommand of etcd with its own flags."""
 
     def start(self) -> None:
-        etcd = self._find_etcd()
+        etcd = Path(find_etcd()).absolute()
         self.address = f"{LOOPBACK}:{free_port()}"
         self.etcdctl = [str(etcd.with_name("etcdctl")), f"--endpoints={self.address}"]
         flags = [f"--listen-addr={self.address}", f"--endpoints={self.addresses}"]
         self.spawn("proxy", [etcd, *self.arguments(), *flags])
         self.wait_for("the proxy", lambda: self.read("absent") is None)
         self.spawn("watch", [*self.etcdctl, "watch", "--prefix", "--rev=1", "key-"])
-
-    def _find_etcd(self) -> Path:
-        """Returns ALMADIA_ETCD_BIN, or builds etcd 3.7. etcdctl is in the same directory."""
-        if given := os.environ.get("ALMADIA_ETCD_BIN"):
-            return Path(given).absolute()
-        if subprocess.run([SCRIPTS / "build-etcd.sh", self.directory], check=False).returncode:
-            skip("etcd cannot be built")
-        return self.directory / "bin/etcd"
 
     def _run(self, *arguments: str) -> str:
         done = run(*self.etcdctl, *arguments, code=None)
