@@ -152,5 +152,6 @@ def growth(usual: Cell, tenfold: Cell) -> float | None:
 def main() -> None:
     benchmarks = {name: functools.partial(rows, count) for name, count in COUNTS.items()}
     for name, count in COUNTS.items():
-        benchmarks[name].__doc__ = f"{count.usual_size:,} {count.title}."
+        events = "all events" if count.events is EVENTS else ", ".join(event.name for event in count.events)
+        benchmarks[name].__doc__ = f"{count.usual_size:,} {count.title}: {events}."
     harness.main(__doc__, benchmarks)

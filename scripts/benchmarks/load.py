@@ -88,7 +88,7 @@ def compare(
     settings |= {"clients": options.size(256, 8), "keys": options.size(COST_KEYS, 1000), "rounds": options.rounds}
     # Background work from the other cluster's round ends during the warm-up.
     settings |= {"duration": "1500ms", "warm_up": "100ms" if options.short else "1s"}
-    with Load(workloads, subject.endpoints, **settings) as load:
+    with Load(workloads, subject.endpoints, watchers=options.size(100, 5), **settings) as load:
         report = load.report()
     ours, theirs = (side["memory_bytes_max"] >> 20 for side in report["members"])
     for workload, cell in zip(workloads, report["loads"], strict=True):
