@@ -1,7 +1,8 @@
 //! Checks that product code uses no compatibility alias, and nothing from a `released` module.
 //!
 //! Those modules adapt superseded public items to the current ones. A `pub use` may export such an item at its released
-//! path, and tests may call it. A method call is detected only if no current method has the same name.
+//! path, and tests may call it. If a current method has the same name, a call is detected only on `self`, through the
+//! type, or on a receiver that is named after the type.
 
 use super::Problem;
 use super::checkout::Checkout;
@@ -29,11 +30,15 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
     let aliases = BTreeSet::from_iter(aliases.map(|one| format!("{}::{}", one.module, one.path)));
     let is_superseded = |path: &String| is_released(path) || aliases.contains(path);
     let is_adapter = |mention: &Mention| match mention.kind {
-        MentionKind::MethodCall => methods
-            .iter()
-            .any(|method| method.path == mention.path && can_import(checkout, &mention.file, &method.file)),
+        MentionKind::MethodCall | MentionKind::Path
+            if methods.iter().any(|(method, is_unique)| {
+                calls(mention, method, *is_unique) && can_import(checkout, &mention.file, &method.file)
+            }) =>
+        {
+            true
+        }
         MentionKind::Path => outline.route(mention).iter().any(is_superseded),
-        MentionKind::MethodDeclaration | MentionKind::Alias => false,
+        _ => false,
     };
     let problem = |mention: &Mention| {
         let advice = if mention.kind == MentionKind::Alias && mention.file.ends_with("/lib.rs") {
@@ -52,15 +57,33 @@ pub fn check(checkout: &Checkout) -> Vec<Problem> {
     outline.mentions.iter().filter_map(problem).collect()
 }
 
-/// Returns the methods that only `released` modules declare.
-fn adapter_methods(outline: &Outline) -> Vec<&Mention> {
+fn calls(mention: &Mention, method: &Mention, is_unique: bool) -> bool {
+    let Some(qualifier) = mention.path.strip_suffix(&method.path) else {
+        return false;
+    };
+    match qualifier.strip_suffix("::") {
+        Some(owner) => owner.starts_with(char::is_uppercase) && method.owner == Some(owner.to_lowercase()),
+        None => {
+            mention.kind == MentionKind::MethodCall
+                && qualifier.is_empty()
+                && (is_unique || method.owner.is_some() && method.owner == mention.owner)
+        }
+    }
+}
+
+/// Returns the methods that `released` modules declare, each with whether no current method has its name.
+fn adapter_methods(outline: &Outline) -> Vec<(&Mention, bool)> {
     let declared = outline
         .mentions
         .iter()
         .filter(|one| one.kind == MentionKind::MethodDeclaration);
     let current = declared.clone().filter(|one| is_product(outline, &one.module));
     let current = BTreeSet::from_iter(current.map(|one| &one.path));
-    Vec::from_iter(declared.filter(|one| is_released(&one.module) && !current.contains(&one.path)))
+    Vec::from_iter(
+        declared
+            .filter(|one| is_released(&one.module))
+            .map(|one| (one, !current.contains(&one.path))),
+    )
 }
 
 /// Whether the crate of `file` contains `other`, or depends on the crate that does.
@@ -116,7 +139,7 @@ mod tests {
         ),
         (
             "crates/a/src/serve.rs",
-            "pub trait Backend {} pub struct Member; impl Member { pub fn send(&self) {} } pub fn start() {}",
+            "pub trait Backend {} pub struct Member; impl Member { pub fn send(&self) {} } pub fn start() {} impl Queue { fn submit(&self) {} }",
         ),
         (
             "crates/a/src/released.rs",
@@ -124,7 +147,7 @@ mod tests {
         ),
         (
             "crates/a/src/released/old.rs",
-            "pub trait Backend { fn send(&self); } pub fn serve(_: crate::Node) {}",
+            "pub trait Backend { fn send(&self); } pub fn serve(_: crate::Node) {} impl Member { pub fn submit(&self) {} }",
         ),
     ];
 
@@ -145,6 +168,13 @@ mod tests {
             (
                 "b/src/x.rs",
                 "#[doc(hidden)] pub use a::Member as Old;\nfn f(_: Old) {}",
+            ),
+            ("b/src/lib.rs", "fn f() { queue.submit();\nmember.submit() }"),
+            ("b/src/lib.rs", "fn f() { member.send();\nx.member().submit() }"),
+            ("b/src/lib.rs", "fn f() { Queue::submit(q);\nMember::submit(m) }"),
+            (
+                "a/src/x.rs",
+                "use x; impl Queue { fn f() { self.submit() } }\nimpl Member { fn f() { self.submit() } }",
             ),
             ("a/src/main.rs", "\nfn main() { a::serve() }"),
             ("b/src/lib.rs", "\nuse a::moved::fmt::Debug;"),

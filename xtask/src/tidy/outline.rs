@@ -30,6 +30,8 @@ pub struct Mention {
     pub module: String,
     pub path: String,
     pub kind: MentionKind,
+    /// The type of a declaration's inherent `impl`, or the name of a call's receiver. In lower case without underscores.
+    pub owner: Option<String>,
 }
 
 /// What the code does with a path.
@@ -93,6 +95,7 @@ impl Outline {
                     module: module.clone(),
                     path,
                     kind,
+                    owner: owner(kind, before),
                 }));
             at += 1;
         }
@@ -224,6 +227,21 @@ fn mention(before: &[&str], rest: &[&str]) -> Option<(MentionKind, String)> {
         _ => return None,
     };
     Some((kind, path.concat()))
+}
+
+fn owner(kind: MentionKind, before: &[&str]) -> Option<String> {
+    let name = match (kind, before) {
+        (MentionKind::MethodDeclaration, _) | (MentionKind::MethodCall, [.., "self", "."]) => {
+            let is_block = |pair: &[&str]| matches!(pair, ["}" | ";" | "]", "impl"] | [_, "trait"]);
+            match before[before.windows(2).rposition(is_block)? + 1..] {
+                ["impl", name, "{", ..] => name,
+                _ => return None,
+            }
+        }
+        (MentionKind::MethodCall, [.., name, "(", ")", "."] | [.., name, "."]) => name,
+        _ => return None,
+    };
+    Some(name.replace('_', "").to_lowercase())
 }
 
 /// Expands a `use` tree into its paths, each with the name after `as`.
