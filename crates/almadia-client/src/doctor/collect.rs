@@ -262,3 +262,35 @@ fn merge(cluster: &Cluster, mut reports: Vec<EndpointReport>) -> ClusterFacts {
         retention: crate::retention::shortest_reach(views.iter().filter_map(|view| view.retention.clone())),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::global::GlobalOptions;
+    use crate::login::{Login, LoginArguments};
+    use almadia_proto::almadia_v1::FailureCause;
+
+    /// `--can-stop` counts no member with this cause as healthy, although the message is about the login.
+    #[tokio::test(start_paused = true)]
+    async fn inspection_that_times_out_during_the_login_keeps_its_cause() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", silent.local_addr().unwrap());
+        let global = GlobalOptions::of(vec![url.clone()], Duration::from_secs(1), Default::default());
+        let user = LoginArguments {
+            user: Some("root:secret".to_owned()),
+            ..LoginArguments::default()
+        };
+        let cluster = Cluster::new(&global)
+            .unwrap()
+            .with_login(Login::new(&user).unwrap());
+        let channel = tonic::transport::Endpoint::from_shared(url)
+            .unwrap()
+            .connect_lazy();
+        let connection = login::connection(None, &channel).await.unwrap();
+        let own = ask_services(&cluster, connection, false, Instant::now() + cluster.timeout())
+            .await
+            .own;
+        assert!(own.inspection_error.starts_with("no login has succeeded"));
+        assert_eq!(own.inspection_error_cause(), FailureCause::Timeout);
+    }
+}

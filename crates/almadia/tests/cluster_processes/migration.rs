@@ -75,6 +75,8 @@ async fn verify_names_differing_keys_at_revision_of_target() {
     };
     put(&old, "same=1 value=1 a=1 z=1 same=2").await;
     assert!(failed(&verify()).contains("nothing is copied yet"));
+    let error = released_verify(&from, &new.cluster.client_urls().join(","));
+    assert!(error.contains("nothing is copied yet"), "{error}");
     put(&new, "same=1 value=2 extra=1 extra=2").await;
     let output = verify();
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -88,4 +90,23 @@ async fn verify_names_differing_keys_at_revision_of_target() {
     );
     put(&new, "a=1 z=1").await;
     assert!(failed(&verify()).contains("is not a copy"));
+}
+
+/// Returns the error of the released entry point. With `--cut-over`, an adapter that migrated would succeed.
+fn released_verify(from: &str, to: &str) -> String {
+    #[derive(clap::Parser)]
+    struct CommandLine {
+        #[command(flatten)]
+        global: almadia_client::global::GlobalOptions,
+        #[command(flatten)]
+        migrate: almadia_client::migrate::MigrateArguments,
+    }
+    let line: CommandLine =
+        clap::Parser::parse_from(["migrate", "--cut-over", "--from", from, "--endpoints", to]);
+    let verify = move || almadia_cli::verify_migration(&line.migrate, &line.global, Box::new(|| Ok(None)));
+    std::thread::spawn(verify)
+        .join()
+        .unwrap()
+        .unwrap_err()
+        .to_string()
 }

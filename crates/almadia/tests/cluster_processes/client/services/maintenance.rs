@@ -124,6 +124,17 @@ fn health_is_reported_per_member() {
 }
 
 #[test]
+fn health_calls_a_member_that_responds_with_a_timeout_unavailable() {
+    let member = FakeMember::start();
+    member.backend.set_faults(BackendFaults {
+        read: Some(almadia_member::ReadError::TimedOut),
+        ..BackendFaults::default()
+    });
+    let (error, code) = refused(&member, &["health"]);
+    assert!(code == 3 && error.contains("is unavailable"), "{error}");
+}
+
+#[test]
 fn hashkv_defrag_and_downgrade_reach_members() {
     let member = FakeMember::start();
     let diverged = FakeMember::start();
