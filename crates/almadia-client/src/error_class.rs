@@ -1,10 +1,11 @@
 //! Classifies a member's error: not executed, unknown outcome, rejected, or expired token.
 //!
-//! The classification uses only etcd's status codes and messages.
+//! The classification uses the cause that a member states, and etcd's status codes and messages.
 
 use std::error::Error;
 
-use almadia_proto::internal::ServerError;
+use almadia_proto::almadia_v1::FailureCause::{AwaitsAdmission, RequestIncomplete, Starting};
+use almadia_proto::internal::{ServerError, status_cause};
 use tonic::{Code, ConnectError, Status};
 
 use super::error::CommandError;
@@ -52,7 +53,11 @@ pub fn classify(status: &Status) -> ErrorClass {
     if ServerError::ElectionVacant.matches(message) {
         return ErrorClass::Refused;
     }
-    if ServerError::Starting.matches(message) || ServerError::Transient.matches(message) {
+    if matches!(
+        status_cause(status),
+        Starting | AwaitsAdmission | RequestIncomplete
+    ) || ServerError::Transient.matches(message)
+    {
         return ErrorClass::NotCarriedOut;
     }
     // When the connection is the source of a status, no member sent it.
@@ -164,6 +169,8 @@ mod tests {
                 ErrorClass::Refused,
             ),
         ];
+        let typed = almadia_proto::internal::with_cause(Status::unavailable("any text"), RequestIncomplete);
+        assert_eq!(classify(&typed), ErrorClass::NotCarriedOut);
         for (code, message, expected) in cases {
             assert_eq!(classify(&Status::new(code, message)), expected, "{message}");
         }

@@ -1,7 +1,7 @@
 //! Describes why a request to one member has failed.
 
 use almadia_proto::almadia_v1::FailureCause;
-use almadia_proto::internal::failure_cause;
+use almadia_proto::internal::status_cause;
 use tonic::{Code, Status};
 
 use crate::error::CommandError;
@@ -56,7 +56,7 @@ impl From<&Status> for RequestFailure {
     fn from(status: &Status) -> Self {
         let cause = match status.code() {
             Code::DeadlineExceeded => FailureCause::Timeout,
-            _ => failure_cause(status.message()),
+            _ => status_cause(status),
         };
         Self {
             refusal: is_refusal(status).then_some(status.code()),

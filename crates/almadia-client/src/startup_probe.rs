@@ -5,7 +5,8 @@
 use std::io;
 use std::time::Duration;
 
-use almadia_proto::internal::{ServerError, failure_cause};
+use almadia_proto::almadia_v1::FailureCause;
+use almadia_proto::internal::{CAUSE_HEADER, response_cause};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
@@ -85,12 +86,14 @@ async fn ask<IO: AsyncRead + AsyncWrite + Unpin>(
 }
 
 fn reason(answer: &str) -> Option<RequestFailure> {
-    let (_, body) = answer.split_once("\r\n\r\n")?;
-    let line = body
+    let (head, body) = answer.split_once("\r\n\r\n")?;
+    let line = body.lines().next()?;
+    let header = head
         .lines()
-        .next()
-        .filter(|line| ServerError::Starting.matches(line))?;
-    Some(RequestFailure::new(failure_cause(line), line))
+        .find_map(|header| header.strip_prefix(CAUSE_HEADER)?.strip_prefix(": "));
+    let cause = response_cause(header, line);
+    matches!(cause, FailureCause::Starting | FailureCause::AwaitsAdmission)
+        .then(|| RequestFailure::new(cause, line))
 }
 
 #[cfg(test)]
@@ -104,6 +107,8 @@ mod tests {
         let failure = reason(&format!("{head}{NOT_YET}a is silent\n")).unwrap();
         assert_eq!(failure.message, format!("{NOT_YET}a is silent"));
         assert!(failure.is_from_running_member());
+        let typed = "HTTP/1.1 503 \r\nalmadia-cause: FAILURE_CAUSE_AWAITS_ADMISSION\r\n\r\nany text";
+        assert_eq!(reason(typed).unwrap().cause, FailureCause::AwaitsAdmission);
         for other in ["", "no HTTP", head, &format!("{head}[-]leader failed\n")] {
             assert!(reason(other).is_none(), "{other:?}");
         }

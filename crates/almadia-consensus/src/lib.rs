@@ -115,7 +115,7 @@ pub use liveness::{Health, HealthProblem, LeaderLossCause, Resources};
 pub use membership::{BadMembership, ClusterMember, MembershipEntry, read_membership_entry};
 pub use metrics::{CommandMetrics, IndexTimeline, PeerMetrics, RaftMetrics, SnapshotsSent};
 pub use network::{
-    DialError, DialFuture, FRAME_BYTES_MAX, Lane, PIPE_FRAMES_MAX, PeerAddress, PeerNetwork, Pipe,
+    DialCause, DialError, DialFuture, FRAME_BYTES_MAX, Lane, PIPE_FRAMES_MAX, PeerAddress, PeerNetwork, Pipe,
 };
 pub use raft::RejectionSink;
 pub use raft_handle::Progress;

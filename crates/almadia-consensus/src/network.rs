@@ -107,6 +107,18 @@ pub enum DialError {
     },
 }
 
+/// The kind of a [`DialError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DialCause {
+    /// The TLS handshake failed, or one side rejected the other's certificate.
+    Tls,
+    /// The peer has the expected name, but another ID.
+    Replaced,
+    /// Any other failure.
+    Other,
+}
+
 /// A future that resolves to a new connection.
 pub type DialFuture = Pin<Box<dyn Future<Output = Result<Pipe, DialError>> + Send>>;
 
@@ -114,6 +126,11 @@ pub type DialFuture = Pin<Box<dyn Future<Output = Result<Pipe, DialError>> + Sen
 pub trait PeerNetwork: Send + Sync + 'static {
     /// Resolves `to`, connects and performs the handshake for one lane.
     fn dial(&self, to: PeerAddress, lane: Lane) -> DialFuture;
+
+    /// Returns why the last dial to `peer` failed, unless only the message tells.
+    fn dial_cause(&self, _peer: MemberId) -> Option<DialCause> {
+        None
+    }
 
     /// Describes the DNS or certificate error that failed the last dial to `peer`. Such a peer may well be running.
     fn dns_or_certificate_error(&self, _peer: MemberId) -> Option<String> {

@@ -3,7 +3,7 @@
 use almadia_proto::almadia_v1::{
     ClusterFacts, ClusterMember, ClusterResponse, FailureCause, LinkTest, MemberFacts,
 };
-use almadia_proto::internal::{failure_cause, unexpected_member_name};
+use almadia_proto::internal::{failure_cause, link_failure_cause};
 
 use crate::metrics::samples;
 
@@ -70,6 +70,14 @@ pub(crate) fn error_cause(facts: &MemberFacts) -> FailureCause {
 
 pub(crate) fn inspection_error_cause(facts: &MemberFacts) -> FailureCause {
     recorded_cause(facts.inspection_error_cause(), &facts.inspection_error)
+}
+
+/// Returns why the link to the member named `peer` has failed.
+pub(crate) fn link_cause(link: &LinkTest, peer: &str) -> FailureCause {
+    match link.error_cause() {
+        FailureCause::Unspecified => link_failure_cause(&link.error, peer),
+        cause => cause,
+    }
 }
 
 /// Falls back to the message for the facts of an earlier release.
@@ -225,17 +233,18 @@ impl<'a> MemberState<'a> {
 
 fn presence(cluster: &ClusterFacts, facts: &MemberFacts, id: u64, seen: Option<&ClusterMember>) -> Presence {
     let links = cluster.members.iter().flat_map(|peer| &peer.links);
-    let errors = Vec::from_iter(links.filter(|link| link.peer_id == id).map(|link| &link.error));
+    let links = Vec::from_iter(links.filter(|link| link.peer_id == id));
     let name = facts.member.as_ref().map_or("", |member| &member.name);
-    // A member gets a new ID only with a new data directory.
-    let mut found = errors.iter().filter_map(|error| unexpected_member_name(error));
-    let is_empty = error_cause(facts) == FailureCause::AwaitsAdmission || found.any(|found| found == name);
+    let is_empty = error_cause(facts) == FailureCause::AwaitsAdmission
+        || links
+            .iter()
+            .any(|link| link_cause(link, name) == FailureCause::Replaced);
     // A member that has never published its name is new, and has lost nothing.
     let has_started_before = !name.is_empty();
     // The leader takes a moment to notice a failure, so a link test is the better evidence.
-    let is_reached = match errors.is_empty() {
+    let is_reached = match links.is_empty() {
         true => seen.is_some_and(|seen| seen.heard),
-        false => errors.iter().any(|error| error.is_empty()),
+        false => links.iter().any(|link| link.error.is_empty()),
     };
     if is_running(facts) {
         Presence::Running

@@ -250,6 +250,24 @@ fn quorum_never_relies_on_a_member_that_did_not_report() {
 }
 
 #[test]
+fn link_message_counts_only_without_a_recorded_cause() {
+    for (cause, message, is_tls) in [
+        (FailureCause::Tls, "refused", true),
+        (FailureCause::Other, "certificate", false),
+        (FailureCause::Unspecified, "certificate", true),
+    ] {
+        let mut facts = healthy();
+        facts.members[1].links[1].error = message.to_owned();
+        facts.members[1].links[1].set_error_cause(cause);
+        assert_eq!(
+            format!("{:?}", findings(&facts)).contains("CAs at both ends"),
+            is_tls,
+            "{cause:?}"
+        );
+    }
+}
+
+#[test]
 fn message_counts_only_without_a_recorded_cause() {
     for (cause, message, is_safe) in [
         (FailureCause::Timeout, "too slow", false),

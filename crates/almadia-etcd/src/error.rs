@@ -5,6 +5,8 @@
 use crate::backend::ReadError;
 use almadia_member::internal::RequestError;
 use almadia_member::{MembershipRefusal, MoveLeaderError};
+use almadia_proto::almadia_v1::FailureCause;
+use almadia_proto::internal::with_cause;
 use almadia_store::{AuthRefusal, ImportRefusal, Refusal};
 use tonic::{Code, Status};
 
@@ -411,7 +413,13 @@ pub const NO_LEADER: &str = "etcdserver: no leader";
 impl From<ApiError> for Status {
     fn from(error: ApiError) -> Self {
         let (code, text) = error.code_and_text();
-        Self::new(code, text)
+        let status = Self::new(code, text);
+        match error {
+            ApiError::MessageLate | ApiError::TooMuchUnfinished => {
+                with_cause(status, FailureCause::RequestIncomplete)
+            }
+            _ => status,
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Converts error messages from other processes to typed causes.
 //!
 //! etcd's protocol identifies an error by its message, and released members and support bundles have nothing else. The
-//! phrases here are therefore part of the protocol. Errors that arise within a process carry their cause instead.
+//! phrases here are therefore part of the protocol. Almadia's own errors carry their cause instead.
 
 use crate::almadia_v1::FailureCause;
 
@@ -26,8 +26,6 @@ pub enum ServerError {
     NoRootRole,
     /// Compaction has discarded the revision.
     Compacted,
-    /// The journal has dropped a requested event.
-    EventsDropped,
     /// The lease has expired or never existed.
     LeaseNotFound,
     /// The member's data is damaged.
@@ -36,18 +34,12 @@ pub enum ServerError {
     NoSpace,
     /// A prefix has reached its quota.
     PrefixQuota,
-    /// A prefix has reached its write rate.
-    RateLimited,
     /// The request has too many bytes.
     TooLarge,
     /// The transaction has too many operations.
     TooManyOperations,
-    /// One end has rejected the certificate of the other.
-    Certificate,
     /// A named election has no leader; the cluster may still have one.
     ElectionVacant,
-    /// The member does not serve yet.
-    Starting,
     /// The call was not executed, and may be retried on another member or later.
     Transient,
     /// The outcome is unknown. For Lock, Election, Hash, Defragment and Snapshot, etcd has no status code that says so.
@@ -69,25 +61,19 @@ impl ServerError {
             Self::RoleExists => ends_with(&["role name already exists"]),
             Self::NoRootRole => ends_with(&["root user does not have root role"]),
             Self::Compacted => contains(&["required revision has been compacted"]),
-            Self::EventsDropped => contains(&["the journal no longer has all events"]),
             Self::LeaseNotFound => ends_with(&["requested lease not found"]),
             Self::Corrupt => ends_with(&["corrupt cluster"]),
             Self::NoSpace => contains(&["database space exceeded"]),
             Self::PrefixQuota => contains(&["quota exceeded for prefix"]),
-            Self::RateLimited => contains(&["rate limit exceeded"]),
             Self::TooLarge => contains(&["request is too large", "larger than max"]),
             Self::TooManyOperations => contains(&["too many operations"]),
-            Self::Certificate => contains(&["certificate"]),
             Self::ElectionVacant => message == "election: no leader",
-            Self::Starting => message.starts_with("this member does not serve yet: "),
             Self::Transient => ends_with(&[
                 "no leader",
                 "too many requests",
                 "rpc not supported for learner",
                 "unhealthy cluster",
                 "raft proposal dropped",
-                "too many bytes of unfinished requests (--max-unfinished-bytes)",
-                "the rest of the request did not come in time (--client-body-timeout)",
             ]),
             Self::Undecided => contains(&[
                 "request timed out",
@@ -109,16 +95,28 @@ pub fn failure_cause(message: &str) -> FailureCause {
     match message {
         "" => FailureCause::Unspecified,
         _ if message.contains("waiting to be added to that cluster") => FailureCause::AwaitsAdmission,
-        _ if ServerError::Starting.matches(message) => FailureCause::Starting,
-        _ if ServerError::Certificate.matches(message) || message.contains("TLS") => FailureCause::Tls,
+        _ if message.starts_with("this member does not serve yet: ") => FailureCause::Starting,
+        _ if message.contains("rate limit exceeded") => FailureCause::RateLimited,
+        _ if message.contains("the journal no longer has all events") => FailureCause::EventsDropped,
+        _ if message.ends_with("(--max-unfinished-bytes)")
+            || message.ends_with("(--client-body-timeout)") =>
+        {
+            FailureCause::RequestIncomplete
+        }
+        _ if message.contains("certificate") || message.contains("TLS") => FailureCause::Tls,
         _ if message.contains("timed out") => FailureCause::Timeout,
         _ if message.ends_with("leader") => FailureCause::NoLeader,
         _ => FailureCause::Other,
     }
 }
 
-/// Returns the name of the member that a peer's handshake has found in place of the expected one.
-pub fn unexpected_member_name(message: &str) -> Option<&str> {
-    let (_id, name) = message.split_once(", found member ")?.1.split_once(' ')?;
-    Some(name)
+/// Classifies the message of a failed link to the peer with this name.
+pub fn link_failure_cause(message: &str, peer: &str) -> FailureCause {
+    let found = message
+        .split_once(", found member ")
+        .and_then(|(_, found)| found.split_once(' '));
+    match found {
+        Some((_id, name)) if name == peer => FailureCause::Replaced,
+        _ => failure_cause(message),
+    }
 }

@@ -10,6 +10,7 @@ pub mod internal;
 pub mod password;
 pub mod quota_preset;
 mod secrets;
+mod status_cause;
 
 /// Builds a `#[non_exhaustive]` message from some of its fields; the others have their default values.
 ///

@@ -6,7 +6,7 @@ use almadia_identity::NOT_YET;
 use almadia_member::bootstrap::WaitReason;
 use almadia_member::handshake::HelloRefusal;
 use almadia_proto::almadia_v1::FailureCause;
-use almadia_proto::internal::{ServerError, failure_cause, unexpected_member_name};
+use almadia_proto::internal::{ServerError, failure_cause, link_failure_cause};
 use tonic::Status;
 
 #[test]
@@ -28,11 +28,20 @@ fn handshake_error_names_the_unexpected_member() {
         wanted: "member 1 a".to_owned(),
         found: "member 2 b".to_owned(),
     };
-    assert_eq!(unexpected_member_name(&refusal.to_string()), Some("b"));
+    assert_eq!(
+        ["a", "b"].map(|peer| link_failure_cause(&refusal.to_string(), peer)),
+        [FailureCause::Other, FailureCause::Replaced]
+    );
 }
 
 #[test]
 fn api_errors_are_recognized() {
+    for error in [ApiError::MessageLate, ApiError::TooMuchUnfinished] {
+        assert_eq!(
+            failure_cause(Status::from(error).message()),
+            FailureCause::RequestIncomplete
+        );
+    }
     for (error, expected) in [
         (ApiError::Compacted, ServerError::Compacted),
         (ApiError::Corrupt, ServerError::Corrupt),
@@ -43,8 +52,7 @@ fn api_errors_are_recognized() {
         (ApiError::AuthenticationFailed, ServerError::AuthFailed),
         (ApiError::ElectionNoLeader, ServerError::ElectionVacant),
         (ApiError::RequestTooLarge, ServerError::TooLarge),
-        (ApiError::MessageLate, ServerError::Transient),
-        (ApiError::TooMuchUnfinished, ServerError::Transient),
+        (ApiError::NoLeader, ServerError::Transient),
         (ApiError::TimedOut, ServerError::Undecided),
     ] {
         let status = Status::from(error);

@@ -12,13 +12,13 @@ use almadia_client::error::CommandError;
 use almadia_client::error_class::without_origin;
 use almadia_proto::almadia_v1::history_client::HistoryClient;
 use almadia_proto::almadia_v1::{
-    ChangesRequest, ChangesResponse, JournalEvent, RevisionAtRequest, RevisionAtResponse,
+    ChangesRequest, ChangesResponse, FailureCause, JournalEvent, RevisionAtRequest, RevisionAtResponse,
 };
-use almadia_proto::internal::ServerError;
+use almadia_proto::internal::{ServerError, status_cause};
 use almadia_proto::message;
 use bytes::Bytes;
 use tokio::time::timeout;
-use tonic::{Code, Streaming};
+use tonic::{Code, Response, Status, Streaming};
 
 use super::etcd::{self, EtcdSource};
 
@@ -61,14 +61,10 @@ impl From<CommandError> for SourceError {
                 code: Code::OutOfRange,
                 message,
             } => {
-                let reason =
-                    format!("the cluster does not have the changes that follow the archive ({message})");
                 if ServerError::Compacted.matches(&message) {
                     Self::compacted()
-                } else if ServerError::EventsDropped.matches(&message) {
-                    Self::EventsDropped(reason)
                 } else {
-                    Self::Discontinued(reason)
+                    Self::Discontinued(describe_gap(&message))
                 }
             }
             error => Self::Failed(error),
@@ -76,7 +72,19 @@ impl From<CommandError> for SourceError {
     }
 }
 
+fn describe_gap(message: &str) -> String {
+    format!("the cluster does not have the changes that follow the archive ({message})")
+}
+
 impl SourceError {
+    /// Converts a status that reports dropped events, and returns any other as an error.
+    fn events_dropped(status: Status) -> Result<Self, Status> {
+        match status_cause(&status) {
+            FailureCause::EventsDropped => Ok(Self::EventsDropped(describe_gap(status.message()))),
+            _ => Err(status),
+        }
+    }
+
     pub(super) fn compacted() -> Self {
         Self::Discontinued("compaction has discarded changes that were not archived yet".to_owned())
     }
@@ -284,9 +292,12 @@ impl HistorySource {
         let (cluster, message) = (self.cluster(), &message);
         let call = |connection| async move {
             let mut client = HistoryClient::new(connection).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            client.changes(request(message.clone())).await
+            match client.changes(request(message.clone())).await {
+                Ok(response) => Ok(response.map(Ok)),
+                Err(status) => Ok(Response::new(Err(SourceError::events_dropped(status)?))),
+            }
         };
-        let responses = cluster.call(RetryPolicy::Freely, call).await?.into_inner();
+        let responses = cluster.call(RetryPolicy::Freely, call).await?.into_inner()?;
         Ok(ChangeStream {
             cluster,
             cluster_id,
@@ -310,14 +321,16 @@ impl ChangeStream {
                 require_cluster(self.cluster_id, response.cluster_id).map(|()| Some(response))
             }
             Ok(Ok(None)) => Ok(None),
-            Ok(Err(status)) => Err(SourceError::from(
-                self.cluster.end_of_stream(&status).unwrap_or_else(|| {
-                    CommandError::failed(format!(
-                        "the stream of changes broke: {}",
-                        without_origin(status.message())
-                    ))
-                }),
-            )),
+            Ok(Err(status)) => Err(SourceError::events_dropped(status).unwrap_or_else(|status| {
+                let broken = format!(
+                    "the stream of changes broke: {}",
+                    without_origin(status.message())
+                );
+                self.cluster
+                    .end_of_stream(&status)
+                    .unwrap_or(CommandError::Failed(broken))
+                    .into()
+            })),
             Err(_) => Err(CommandError::failed("the member has stopped sending changes").into()),
         }
     }

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::facts::{ClusterState, MemberState, Presence, error_cause, names};
+use crate::facts::{ClusterState, MemberState, Presence, error_cause, link_cause, names};
 use crate::finding::Finding;
 use crate::finding::Severity::{Problem, Warning};
 use crate::metrics::samples;
 use crate::text::shell_word;
 use crate::thresholds::LAG_ENTRIES;
 use almadia_proto::almadia_v1::FailureCause;
-use almadia_proto::internal::failure_cause;
 
 pub(super) fn different_clusters(cluster: &ClusterState<'_>) -> Option<Finding> {
     let groups = differences(cluster, |member| {
@@ -91,12 +90,12 @@ pub(super) fn down(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Opti
     }
     let link = cluster
         .members()
-        .find_map(|peer| Some((&peer.name, &peer.link_to(member)?.error)));
-    let by_peer = link.map(|(peer, error)| format!("{peer} reports: {error}"));
+        .find_map(|peer| Some((&peer.name, peer.link_to(member)?)));
+    let by_peer = link.map(|(peer, link)| format!("{peer} reports: {}", link.error));
     let own = Some(member.facts.error.clone()).filter(|error| !error.is_empty());
     let evidence = Vec::from_iter(own.into_iter().chain(by_peer)).join("; ");
     let advice = if error_cause(member.facts) == FailureCause::Tls
-        || link.is_some_and(|(_, error)| failure_cause(error) == FailureCause::Tls)
+        || link.is_some_and(|(_, link)| link_cause(link, &member.name) == FailureCause::Tls)
     {
         "check the certificates and TLS settings at both ends"
     } else if cluster.running().next().is_none() {

@@ -1,9 +1,8 @@
 //! Reports what keeps members apart: links, DNS, certificates and clocks.
 
-use almadia_proto::almadia_v1::LinkTest;
-use almadia_proto::internal::ServerError;
+use almadia_proto::almadia_v1::{FailureCause, LinkTest};
 
-use crate::facts::{ClusterState, MemberState, Presence, is_running, names};
+use crate::facts::{ClusterState, MemberState, Presence, is_running, link_cause, names};
 use crate::finding::Finding;
 use crate::finding::Severity::{Problem, Warning};
 use crate::metrics::samples;
@@ -71,16 +70,16 @@ pub(super) fn broken_links(cluster: &ClusterState<'_>, member: &MemberState<'_>)
         && cluster.has_leader()
         && !member.is_set(ISOLATED)
         && member.health_problem().is_none();
-    let (finding, error) =
+    let (finding, is_tls) =
         blame_links(cluster, member, error, "cut_off", "is cut off from").or_else(|| {
             is_left_out.then(|| {
                 (
                     member.fault("cut_off", "is cut off: it has no leader, but others have one"),
-                    String::new(),
+                    false,
                 )
             })
         })?;
-    let advice = match ServerError::Certificate.matches(&error) {
+    let advice = match is_tls {
         true => "check the peer certificates and CAs at both ends",
         false => {
             "check that the peer ports are reachable in both directions: firewalls, routes and network policies"
@@ -122,14 +121,14 @@ pub(super) fn clock_skew(cluster: &ClusterState<'_>, member: &MemberState<'_>) -
 }
 
 /// Reports each bad link once, at the end that has more of them, or else at the end that has no leader. Also
-/// returns the result of `check` that the finding quotes.
+/// returns whether TLS has failed on the link that the finding quotes.
 fn blame_links(
     cluster: &ClusterState<'_>,
     member: &MemberState<'_>,
     check: LinkCheck,
     kind: &'static str,
     verb: &str,
-) -> Option<(Finding, String)> {
+) -> Option<(Finding, bool)> {
     let suspicion = |end: &MemberState<'_>| {
         (
             bad_links(cluster, end, check).len(),
@@ -154,7 +153,11 @@ fn blame_links(
     } else {
         finding
     };
-    Some((finding, evidence.clone()))
+    let is_tls = |from: &MemberState<'_>, to: &MemberState<'_>| {
+        from.link_to(to)
+            .is_some_and(|link| link_cause(link, &to.name) == FailureCause::Tls)
+    };
+    Some((finding, is_tls(member, peer) || is_tls(peer, member)))
 }
 
 /// Omits the links that another finding explains.

@@ -5,6 +5,7 @@
 use super::{RootPermit, ServiceContext};
 use crate::backend::{ApiBackend, ClusterMember, EventKind};
 use crate::proto::almadia_v1 as pb;
+use almadia_member::internal::{DialCause, dial_cause};
 use almadia_member::overview::MemberInspector;
 use almadia_proto::message;
 use bytes::Bytes;
@@ -151,7 +152,19 @@ async fn test_link(inspector: &MemberInspector, peer: &ClusterMember) -> pb::Lin
             peer_id,
             round_trip_ms: time.as_millis() as u64
         }),
-        Err(error) => message!(pb::LinkTest { peer_id, error }),
+        Err(error) => {
+            let cause = match dial_cause(inspector, peer) {
+                Some(DialCause::Tls) => pb::FailureCause::Tls,
+                Some(DialCause::Replaced) => pb::FailureCause::Replaced,
+                Some(_) => pb::FailureCause::Other,
+                None => pb::FailureCause::Unspecified,
+            };
+            message!(pb::LinkTest {
+                peer_id,
+                error,
+                error_cause: cause.into()
+            })
+        }
     }
 }
 

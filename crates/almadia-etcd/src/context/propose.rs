@@ -11,6 +11,8 @@ use almadia_command::{Actor, ClusterVersion, Command, Control, ControlKind, Entr
 use almadia_member::ClientId;
 use almadia_member::access::Freshness;
 use almadia_member::internal::{ExpectedSetting, RequestError, SettingChange};
+use almadia_proto::almadia_v1::FailureCause;
+use almadia_proto::internal::with_cause;
 use almadia_store::{AuthRefusal, CommandResponse, Refusal};
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -66,12 +68,17 @@ pub(crate) struct WriteError {
     error: ApiError,
     /// Overrides the error message if a prefix quota caused the failure.
     cause: Option<Box<str>>,
+    is_rate_limited: bool,
 }
 
 impl WriteError {
     fn of_prefix(error: ApiError, cause: impl std::fmt::Display) -> Self {
         let cause = Some(format!("almadia: {cause}").into());
-        Self { error, cause }
+        Self {
+            error,
+            cause,
+            is_rate_limited: false,
+        }
     }
 
     pub(crate) fn api_error(&self) -> ApiError {
@@ -85,15 +92,22 @@ impl WriteError {
 
 impl From<ApiError> for WriteError {
     fn from(error: ApiError) -> Self {
-        Self { error, cause: None }
+        Self {
+            error,
+            cause: None,
+            is_rate_limited: false,
+        }
     }
 }
 
 impl From<RequestError> for WriteError {
     fn from(error: RequestError) -> Self {
         match error {
-            RequestError::RateLimited { .. }
-            | RequestError::LowPriority { .. }
+            RequestError::RateLimited { .. } => Self {
+                is_rate_limited: true,
+                ..Self::of_prefix(error.clone().into(), error)
+            },
+            RequestError::LowPriority { .. }
             | RequestError::CopiesTooMuch { .. }
             | RequestError::DeletesTooMuch { .. } => Self::of_prefix(error.clone().into(), error),
             // etcd's clients recognize the other errors by their texts.
@@ -104,7 +118,13 @@ impl From<RequestError> for WriteError {
 
 impl From<WriteError> for Status {
     fn from(error: WriteError) -> Self {
-        Self::new(error.error.code_and_text().0, error.text())
+        let status = Self::new(error.error.code_and_text().0, error.text());
+        match error.cause {
+            Some(_) if error.is_rate_limited => with_cause(status, FailureCause::RateLimited),
+            // The message quotes a prefix, which may look like another error.
+            Some(_) => with_cause(status, FailureCause::Other),
+            None => status,
+        }
     }
 }
 
@@ -358,5 +378,32 @@ impl<B: ApiBackend> ServiceContext<B> {
         let confirmed = self.within_timeout(barrier, ReadError::TimedOut).await;
         request_trace::confirmed(begun);
         confirmed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use almadia_proto::internal::CAUSE_HEADER;
+
+    #[test]
+    fn limits_state_their_cause() {
+        let cause =
+            |status: Status| FailureCause::from_str_name(status.metadata().get(CAUSE_HEADER)?.to_str().ok()?);
+        let limited = RequestError::RateLimited {
+            prefix: "a".into(),
+            writes_per_second: 1,
+        };
+        assert_eq!(
+            cause(WriteError::from(limited).into()),
+            Some(FailureCause::RateLimited)
+        );
+        let low = RequestError::LowPriority {
+            prefix: "rate limit exceeded".into(),
+        };
+        assert_eq!(cause(WriteError::from(low).into()), Some(FailureCause::Other));
+        for error in [ApiError::MessageLate, ApiError::TooMuchUnfinished] {
+            assert_eq!(cause(error.into()), Some(FailureCause::RequestIncomplete));
+        }
     }
 }

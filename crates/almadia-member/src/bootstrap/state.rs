@@ -7,7 +7,6 @@ use super::ballot::Acceptor;
 use super::message::{InitialConfig, JoinAccepted, MembershipQuery, MembershipReply};
 use super::rules::{BootstrapInput, QueryResult, Step, WaitReason, decide, silent};
 use super::{InitialPeer, InitialState};
-use crate::membership::BY_HAND;
 use almadia_command::planted::Mutant;
 use almadia_command::{ClusterId, MemberId};
 use almadia_identity::{Identity, InitialMember};
@@ -198,7 +197,7 @@ impl BootstrapState {
         } else if answer.cluster.get() != 0 {
             QueryResult::Founded {
                 cluster: answer.cluster,
-                says: self.with_commands(answer.says),
+                says: answer.says,
                 vouches: answer.vouches,
             }
         } else if !answer.founding {
@@ -351,18 +350,6 @@ impl BootstrapState {
             "a member belongs to one cluster once"
         );
         self.identity = identity;
-    }
-
-    /// Replaces a peer's general hint with the commands for this member.
-    fn with_commands(&self, hint: String) -> String {
-        if hint != BY_HAND {
-            return hint;
-        }
-        let (name, urls) = (&self.identity.name, self.own_urls().join(","));
-        format!(
-            "if it has lost its data, first run 'almadia member remove {name}'; to add it, run 'almadia member add \
-             {name} --peer-urls {urls}'"
-        )
     }
 
     fn note_instance(&mut self, peer: &str, member: MemberId) {

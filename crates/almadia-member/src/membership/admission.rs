@@ -15,10 +15,6 @@ use tokio::time::timeout;
 /// Timeout of the leader's response, which must fit into a bootstrap exchange.
 const LEADER_MAX: Duration = Duration::from_secs(2);
 
-/// The hint sent to a joining member if the cluster's membership is managed manually. It is a constant of the peer
-/// protocol: the receiver replaces it with its own message.
-pub(crate) const BY_HAND: &str = "run 'member add' with this member's peer URL; if another member had that URL, run 'member remove' for it first";
-
 impl Admission for Member {
     fn admit(&self, ask: MembershipQuery) -> AdmissionFuture<'_> {
         Box::pin(async move {
@@ -39,7 +35,11 @@ impl Admission for Member {
                 timeout(LEADER_MAX, self.seek(ask)).await
             } else {
                 self.log_lost_data(&ask);
-                return AdmissionResult::Waits(BY_HAND.to_owned());
+                let (name, urls) = (&ask.name, ask.peer_urls.join(","));
+                return AdmissionResult::Waits(format!(
+                    "if it has lost its data, first run 'almadia member remove {name}'; to add it, run 'almadia member \
+                     add {name} --peer-urls {urls}'"
+                ));
             };
             answered
                 .unwrap_or_else(|_| AdmissionResult::Waits("the cluster has no reachable leader".to_owned()))

@@ -19,7 +19,6 @@ pub(crate) mod request;
 mod rules;
 
 pub use crate::released::member_changes::MemberChangeError;
-pub(crate) use admission::BY_HAND;
 pub use history::MembershipEvent;
 pub use request::ChangeRules;
 

@@ -6,7 +6,7 @@ use super::{ReportOptions, ReportedEvent, address_of};
 use crate::forward::wire;
 use crate::leader::{LeaderRequestKind, LeaderResponse, LeaderResponseKind};
 use crate::member::{Inner, Member};
-use almadia_consensus::{ClusterMember, Lane, Pipe};
+use almadia_consensus::{ClusterMember, DialCause, Lane, Pipe};
 use bytes::Bytes;
 use std::pin::Pin;
 use std::sync::Weak;
@@ -108,6 +108,11 @@ impl MemberInspector {
             .dial(address_of(peer), Lane::Forward);
         dialed.await.map_err(|error| error.to_string())
     }
+}
+
+/// Returns why [`MemberInspector::test_link`] could not connect to a peer.
+pub fn dial_cause(inspector: &MemberInspector, peer: &ClusterMember) -> Option<DialCause> {
+    inspector.0.inner.overview.network().dial_cause(peer.id)
 }
 
 /// Handles a peer's query.

@@ -5,7 +5,7 @@
 //! Polling runs only while a user is watching. See docs/decisions/0011-a-console-that-asks-peers.md.
 
 mod cluster_monitor;
-mod inspection;
+pub(crate) mod inspection;
 mod report;
 
 pub(crate) use cluster_monitor::address_of;

@@ -3,6 +3,7 @@
 //! An address is only a guess for when DNS fails. The handshake decides whether it still leads to the peer.
 
 use almadia_command::MemberId;
+use almadia_consensus::DialCause;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
@@ -18,6 +19,7 @@ struct PeerRecord {
     /// The source of the last accepted connection. A member that starts while DNS is down knows nothing else.
     source: Option<SocketAddr>,
     dns_or_certificate_error: Option<String>,
+    dial_cause: Option<DialCause>,
 }
 
 impl AddressBook {
@@ -35,6 +37,14 @@ impl AddressBook {
 
     pub(super) fn dns_or_certificate_error(&self, peer: MemberId) -> Option<String> {
         self.records().get(&peer)?.dns_or_certificate_error.clone()
+    }
+
+    pub(super) fn set_dial_cause(&self, peer: MemberId, cause: Option<DialCause>) {
+        self.update(peer, |record| record.dial_cause = cause);
+    }
+
+    pub(super) fn dial_cause(&self, peer: MemberId) -> Option<DialCause> {
+        self.records().get(&peer)?.dial_cause
     }
 
     /// Returns the addresses to try for a URL with the given port, the most likely first.

@@ -18,7 +18,7 @@ use super::{CONNECT_MAX, HANDSHAKE_MAX, LocalPeer, handshake, pump};
 use crate::log_throttle::SharedLogThrottle;
 use crate::transport::Socket;
 use almadia_command::MemberId;
-use almadia_consensus::{DialError, DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
+use almadia_consensus::{DialCause, DialError, DialFuture, Lane, PeerAddress, PeerNetwork, Pipe};
 use almadia_member::bootstrap::InitialPeer;
 use almadia_member::handshake::Hello;
 use almadia_net::internal::{TlsFailure, connect_tls};
@@ -41,7 +41,7 @@ pub struct PeerDialer {
 enum DialAttemptError {
     Unreachable(String),
     Dns(String),
-    Refused(String),
+    Refused(Option<DialCause>, String),
     Certificate(String),
 }
 
@@ -49,7 +49,7 @@ impl From<TlsFailure> for DialAttemptError {
     fn from(failure: TlsFailure) -> Self {
         match failure.is_certificate {
             true => Self::Certificate(failure.reason),
-            false => Self::Refused(failure.reason),
+            false => Self::Refused(Some(DialCause::Tls), failure.reason),
         }
     }
 }
@@ -97,12 +97,18 @@ impl PeerDialer {
             connected,
             Err((_, DialAttemptError::Dns(_) | DialAttemptError::Certificate(_)))
         );
+        let cause = connected.as_ref().err().and_then(|(_, error)| match error {
+            DialAttemptError::Unreachable(_) | DialAttemptError::Dns(_) => Some(DialCause::Other),
+            DialAttemptError::Certificate(_) => Some(DialCause::Tls),
+            DialAttemptError::Refused(cause, _) => *cause,
+        });
+        self.who.addresses.set_dial_cause(hello.to, cause);
         let name = hello.to_name.clone();
         let connected = connected.map_err(|(url, error)| match error {
             DialAttemptError::Unreachable(reason) | DialAttemptError::Dns(reason) => {
                 DialError::Unreachable { name, url, reason }
             }
-            DialAttemptError::Refused(reason) | DialAttemptError::Certificate(reason) => {
+            DialAttemptError::Refused(_, reason) | DialAttemptError::Certificate(reason) => {
                 DialError::Refused { name, reason }
             }
         });
@@ -198,8 +204,13 @@ impl PeerDialer {
                 if let Some(alert) = error.tls_error() {
                     return TlsFailure::new(alert, &hello.to_name).into();
                 }
+                let cause = match error {
+                    HandshakeError::RefusedByPeer(RefusalCause::Replaced, _) => Some(DialCause::Replaced),
+                    HandshakeError::RefusedByPeer(RefusalCause::Unstated, _) => None,
+                    _ => Some(DialCause::Other),
+                };
                 match error.is_refusal() {
-                    true => DialAttemptError::Refused(error.to_string()),
+                    true => DialAttemptError::Refused(cause, error.to_string()),
                     false => DialAttemptError::Unreachable(error.to_string()),
                 }
             })
@@ -259,6 +270,10 @@ impl PeerNetwork for PeerDialer {
         })
     }
 
+    fn dial_cause(&self, peer: MemberId) -> Option<DialCause> {
+        self.who.addresses.dial_cause(peer)
+    }
+
     fn dns_or_certificate_error(&self, peer: MemberId) -> Option<String> {
         self.who.addresses.dns_or_certificate_error(peer)
     }
@@ -276,7 +291,7 @@ fn keep(last: &mut Option<FailedAttempt>, next: FailedAttempt) {
     let rank = |(_, error): &FailedAttempt| match error {
         DialAttemptError::Unreachable(_) => 0,
         DialAttemptError::Dns(_) => 1,
-        DialAttemptError::Refused(_) | DialAttemptError::Certificate(_) => 2,
+        DialAttemptError::Refused(..) | DialAttemptError::Certificate(_) => 2,
     };
     if last.as_ref().is_none_or(|last| rank(last) <= rank(&next)) {
         *last = Some(next);

@@ -178,10 +178,7 @@ where
     };
     if let Err(refusal) = admit(&ours, &theirs, |id| who.knows_removed(id)) {
         // The other side logs it better: it knows which member it wanted to reach.
-        let response = match &refusal {
-            HelloRefusal::Removed { cluster, .. } => encode_removed(*cluster).to_vec(),
-            refusal => RefusalCause::Other.encode(&refusal.to_string()),
-        };
+        let response = rejection(&refusal, &ours, &theirs);
         let _ = say(stream, &response).await;
         return Err(refusal.into());
     }
@@ -210,6 +207,16 @@ where
     };
     say(stream, &who.process.append_to(hello)).await?;
     Ok((remote, purpose))
+}
+
+fn rejection(refusal: &HelloRefusal, ours: &Hello, theirs: &Hello) -> Vec<u8> {
+    match refusal {
+        HelloRefusal::Removed { cluster, .. } => encode_removed(*cluster).to_vec(),
+        HelloRefusal::Member { .. } if theirs.to.get() != 0 && theirs.to_name == ours.from_name => {
+            RefusalCause::Replaced.encode(&refusal.to_string())
+        }
+        refusal => RefusalCause::Other.encode(&refusal.to_string()),
+    }
 }
 
 /// Responds to any hello with a rejection.

@@ -12,6 +12,10 @@ pub(super) enum RefusalCause {
     /// The dialer is a copy of a running member, and must exit.
     Duplicate = 1,
     Certificate = 2,
+    /// The listener has the name that the dialer expects, but another ID.
+    Replaced = 3,
+    /// An earlier release has sent only a message.
+    Unstated = 255,
 }
 
 impl RefusalCause {
@@ -24,17 +28,19 @@ impl RefusalCause {
         match frame.get(encode_refusal(message).len()) {
             Some(1) => Self::Duplicate,
             Some(2) => Self::Certificate,
+            Some(3) => Self::Replaced,
             // Releases up to 0.4.0 send only the message.
             None if message.starts_with(DUPLICATE_PREFIX) => Self::Duplicate,
             None if message.contains("certificate") => Self::Certificate,
-            _ => Self::Other,
+            None => Self::Unstated,
+            Some(_) => Self::Other,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::RefusalCause::{Certificate, Duplicate, Other};
+    use super::RefusalCause::{Certificate, Duplicate, Other, Replaced, Unstated};
     use super::*;
     use almadia_member::handshake::{FirstFrame, decode};
 
@@ -51,10 +57,10 @@ mod tests {
         for (message, inferred) in [
             ("duplicate member: a", Duplicate),
             ("this is certificate-store-1", Certificate),
-            (&long, Other),
+            (&long, Unstated),
         ] {
             assert_eq!(cause_of(&encode_refusal(message)), inferred);
-            for cause in [Other, Duplicate, Certificate] {
+            for cause in [Other, Duplicate, Certificate, Replaced] {
                 assert_eq!(cause_of(&cause.encode(message)), cause);
             }
         }

@@ -228,6 +228,23 @@ fn refusal(result: Result<Pipe, DialError>) -> String {
 }
 
 #[tokio::test]
+async fn peer_with_the_same_name_and_another_id_counts_as_replaced() {
+    use almadia_consensus::DialCause::{Other, Replaced};
+    let (two, dialer) = (
+        listen(identity(2, 7)).await,
+        PeerDialer::new(LocalPeer::new(&identity(1, 7))),
+    );
+    let misnamed = PeerAddress {
+        name: "certificates".to_owned(),
+        ..two.as_peer(3)
+    };
+    for (peer, cause) in [(two.as_peer(3), Replaced), (misnamed, Other)] {
+        refusal(dialer.dial(peer, Lane::Control).await);
+        assert_eq!(dialer.dial_cause(MemberId(3)), Some(cause));
+    }
+}
+
+#[tokio::test]
 async fn mismatched_members_are_rejected_with_reason() {
     let mut two = listen(identity(2, 7)).await;
     let dial =

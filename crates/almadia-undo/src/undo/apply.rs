@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
+use almadia_client::login::Connection;
+use almadia_proto::almadia_v1::FailureCause;
 use almadia_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::request_op::Request;
@@ -14,7 +16,7 @@ use almadia_proto::etcdserverpb::response_op::Response;
 use almadia_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
-use almadia_proto::internal::ServerError;
+use almadia_proto::internal::{ServerError, status_cause};
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -218,15 +220,23 @@ async fn read(
 
 async fn send(cluster: &Cluster, request: TxnRequest) -> Result<TxnResponse, CommandError> {
     let deadline = Instant::now() + RATE_LIMIT_WAIT_MAX;
+    let txn = async |client: &mut KvClient<Connection>, request: tonic::Request<TxnRequest>| match client
+        .txn(request)
+        .await
+    {
+        Err(status) if status_cause(&status) == FailureCause::RateLimited && Instant::now() < deadline => {
+            Ok(tonic::Response::new(None))
+        }
+        outcome => Ok(outcome?.map(Some)),
+    };
     loop {
         match cluster
-            .ask(RetryPolicy::Freely, request.clone(), KvClient::txn)
-            .await
+            .ask(RetryPolicy::Freely, request.clone(), &txn)
+            .await?
+            .into_inner()
         {
-            Err(error) if is_rejected(&error, ServerError::RateLimited) && Instant::now() < deadline => {
-                tokio::time::sleep(RATE_LIMIT_PAUSE).await;
-            }
-            outcome => return outcome.map(tonic::Response::into_inner),
+            Some(response) => return Ok(response),
+            None => tokio::time::sleep(RATE_LIMIT_PAUSE).await,
         }
     }
 }

@@ -7,6 +7,8 @@ use super::selection::{KeySelection, ReadAccess};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
 use almadia_command::{Actor, ClusterId, Revision};
+use almadia_proto::almadia_v1::FailureCause;
+use almadia_proto::internal::with_cause;
 use almadia_proto::message;
 use almadia_store::watch::Retention;
 use almadia_store::{Change, ChangePage, ChangeQuery, JournalEvent, Position, Provenance, Record, View};
@@ -207,9 +209,10 @@ impl ChangeReader {
         let required = self.required_sequence.max(cursor.sequence + 1);
         let complete_from = view.journal().complete_from();
         if self.request.events && required < complete_from {
-            return Err(Status::out_of_range(format!(
+            let status = Status::out_of_range(format!(
                 "almadia: the journal no longer has all events from {required} on; it is complete from {complete_from}"
-            )));
+            ));
+            return Err(with_cause(status, FailureCause::EventsDropped));
         }
         let (mut events, mut bytes) = (Vec::new(), 0);
         for event in self.events_after(view, cursor.sequence) {

@@ -265,6 +265,15 @@ async fn requested_event_is_never_skipped() {
         )
     };
     assert_eq!(from(1).await, Err(Code::OutOfRange));
+    let request = message!(pb::ChangesRequest {
+        events: true,
+        start_sequence: 1
+    });
+    let dropped = server.changes(request).await.unwrap_err();
+    assert_eq!(
+        dropped.metadata().get("almadia-cause").unwrap(),
+        "FAILURE_CAUSE_EVENTS_DROPPED"
+    );
     assert_eq!(from(last + 2).await, Err(Code::OutOfRange));
     assert_eq!(from(last + 1).await, Ok(vec![]));
     assert!(!from(last).await.unwrap()[0].payload.is_empty());

@@ -96,6 +96,10 @@ async fn starting_member_is_live_but_not_ready() {
     }
     let ready = edge.get("/readyz").await;
     assert!(ready.ends_with(&format!("\r\n\r\n{REASON}\n")), "{ready}");
+    assert!(
+        ready.contains("\r\nalmadia-cause: FAILURE_CAUSE_STARTING\r\n"),
+        "{ready}"
+    );
     let health = edge.get("/health").await;
     assert!(
         health.contains(&format!(r#"{{"health":"false","reason":"{REASON}"}}"#)),
