@@ -18,7 +18,6 @@ UNCHECKED_PAGES = {
     "monitoring": "diagnosis",
     "quotas": "limits for clients",
     "runbooks": "diagnosis",
-    "security": "authentication and limits for clients",
     "troubleshooting": "diagnosis",
 }
 BLOCK = re.compile(

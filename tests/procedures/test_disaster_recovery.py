@@ -27,6 +27,34 @@ def test_save_survivor(lab):
     restore(lab, lab["backup:restore"], lab.data, old_id)
 
 
+def test_files_of_running_members_are_gone(lab):
+    a, b, c = lab.members
+    old_id = lab.start()
+    b.run("almadia defrag")
+    a.run("cd /var/lib/almadia; cp -a data copy || true; mv data old; mv copy data")
+    lab.wait_for_log(a, "leaving the quorum")
+    lab.wait_until_ready(b)
+    lab.write(b)
+    find("^problem: a .* has left the quorum", b.run("almadia doctor", code=1))
+
+    b.run("almadia user add root:secret; almadia auth enable")
+    for member in (b, c):
+        member.run("cd /var/lib/almadia; mv data old; rm -r old")
+        lab.wait_for_log(member, "leaving the quorum")
+    save = lab["disaster-recovery:save"]
+    find("authentication failed|password", lab.admin.run(save.replace("save", "save --user root:wrong"), code=1))
+    lab.admin.run(save.replace("save", "save --user root:secret"))
+    stop(a, b, c)
+    for member in lab.members:
+        lab.admin.copy("survivor.db", member, "backup.db")
+        member.run("rm -rf /var/lib/almadia/data")
+        member.run(member.own(lab["backup:restore"]))
+        member.start(member.own(lab["backup:start"]))
+    lab.wait_until_ready(a)
+    a.run("almadia auth disable --user root:secret")
+    assert lab.check() != old_id
+
+
 def test_from_continuous_backup(lab):
     old_id = start_with_archive(lab, lab["continuous-backup:follow"])
     saved, revision = lab.data, lab.revision

@@ -159,3 +159,9 @@ impl HealthMonitor {
         transfer_to(handle, successor).await
     }
 }
+
+/// Stops consensus, and reports [`HealthProblem::FilesLost`] from now on.
+pub async fn stop_without_files(consensus: &Consensus) {
+    consensus.handle.liveness.note_lost_files();
+    consensus.shutdown().await;
+}

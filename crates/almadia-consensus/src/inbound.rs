@@ -17,7 +17,7 @@ use crate::wire::snapshot;
 use crate::wire::snapshot::{FrameKind, SnapshotAck, SnapshotAckKind, SnapshotFrame};
 use almadia_command::MemberId;
 use almadia_command::planted::Mutant;
-use almadia_store::disk::{DiskStore, MANIFEST_BYTES_MAX, SnapshotSink, SpaceShortage};
+use almadia_store::disk::{DiskStore, MANIFEST_BYTES_MAX, SnapshotSink};
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use openraft::raft::AppendError;
@@ -135,24 +135,35 @@ pub async fn serve_snapshot(
         exclusive = receptions.exclusive.lock() => exclusive,
         _ = newer.changed() => return,
     };
-    let receipt = match receive_and_install(&raft, &keeper, &mut pipe, newer).await {
+    let (mut bytes, started_at) = (0, tokio::time::Instant::now());
+    let received = tokio::select! {
+        received = receive_snapshot(&keeper, from, &mut pipe, &mut bytes) => received,
+        _ = newer.changed() => Err("a newer snapshot takes its place".to_owned().into()),
+    };
+    let duration_ms = started_at.elapsed().as_millis() as u64;
+    let installed = async {
+        let (vote, sink) = received?;
+        tracing::info!(peer = %from, bytes, duration_ms, "received snapshot");
+        Ok(install(&raft, vote, to_snapshot(sink)?).await?)
+    };
+    let receipt = match installed.await {
         Ok(vote) => SnapshotAckKind::Done((&vote).into()).into(),
         Err(SnapshotRejection::Failed(reason)) => {
-            tracing::warn!(peer = %from, reason, "failed to receive a snapshot; the leader will send it again");
+            tracing::warn!(peer = %from, bytes, duration_ms, reason, "failed to receive a snapshot; the leader will send it again");
             SnapshotAckKind::Failed(reason).into()
         }
-        Err(SnapshotRejection::NoSpace(shortage)) => {
+        Err(SnapshotRejection::NoSpace { available_bytes }) => {
             if receptions.may_log_shortage() {
                 tracing::error!(
                     peer = %from,
-                    snapshot_bytes = shortage.snapshot_bytes,
-                    available_bytes = shortage.available_bytes,
+                    snapshot_bytes = bytes,
+                    available_bytes,
                     "a snapshot does not fit on this volume, so this member cannot catch up. Enlarge the volume, compact the history, or \
                      replace the member. The leader compacts automatically if that is enough and --auto-compaction-retention is not set"
                 );
             }
             SnapshotAck {
-                available_bytes: Some(shortage.available_bytes),
+                available_bytes: Some(available_bytes),
                 ..SnapshotAckKind::Failed("the snapshot does not fit on the receiver's volume".to_owned())
                     .into()
             }
@@ -164,7 +175,7 @@ pub async fn serve_snapshot(
 
 /// Why a snapshot was not installed.
 enum SnapshotRejection {
-    NoSpace(SpaceShortage),
+    NoSpace { available_bytes: u64 },
     Failed(String),
 }
 
@@ -174,22 +185,12 @@ impl From<String> for SnapshotRejection {
     }
 }
 
-async fn receive_and_install(
-    raft: &Raft,
-    keeper: &StorageHandle,
-    pipe: &mut Pipe,
-    mut newer: watch::Receiver<u64>,
-) -> Result<RaftVote, SnapshotRejection> {
-    let (vote, sink) = tokio::select! {
-        received = receive_snapshot(keeper, pipe) => received?,
-        _ = newer.changed() => return Err("a newer snapshot takes its place".to_owned().into()),
-    };
-    Ok(install(raft, vote, to_snapshot(sink)?).await?)
-}
-
+/// Sets `bytes` to the size of the snapshot as soon as it is known.
 async fn receive_snapshot(
     keeper: &StorageHandle,
+    from: MemberId,
     pipe: &mut Pipe,
+    bytes: &mut u64,
 ) -> Result<(RaftVote, SnapshotSink), SnapshotRejection> {
     let FrameKind::Header(header) = next_frame(pipe).await? else {
         return Err("protocol error: the snapshot does not start with a header"
@@ -199,20 +200,31 @@ async fn receive_snapshot(
     let vote: RaftVote = header.vote.into();
     let manifest = receive_manifest(pipe, header).await?;
     let resume = move |keeper: &mut DiskStore| {
-        let sink = keeper.resume(&manifest).map_err(to_text)?;
-        let Some(shortage) = sink.shortage() else {
-            return Ok(sink);
-        };
-        sink.discard();
-        Err(SnapshotRejection::NoSpace(shortage))
+        keeper.resume(&manifest).map(|sink| {
+            let Some(shortage) = sink.shortage() else {
+                return Ok(sink);
+            };
+            sink.discard();
+            Err(shortage)
+        })
     };
-    let sink = keeper.run(resume).await.map_err(to_text)??;
+    let resumed = keeper.run(resume).await.map_err(to_text)?.map_err(to_text)?;
+    let sink = resumed.map_err(|shortage| {
+        *bytes = shortage.snapshot_bytes;
+        SnapshotRejection::NoSpace {
+            available_bytes: shortage.available_bytes,
+        }
+    })?;
+    *bytes = sink
+        .files()
+        .iter()
+        .map(|file| file.bytes)
+        .fold(0, u64::saturating_add);
+    tracing::info!(peer = %from, index = %sink.applied().0, bytes = *bytes, "receiving snapshot");
     let (file, offset) = sink.next().unwrap_or((sink.files().len(), 0));
     let file = u32::try_from(file).map_err(to_text)?;
     let receipt = SnapshotAck {
-        received: (0..sink.files().len())
-            .filter_map(|file| sink.received(file))
-            .collect(),
+        received: received_bytes(&sink).collect(),
         ..SnapshotAckKind::ResumeAt(snapshot::FileOffset { file, offset }).into()
     };
     reply(pipe, receipt).await?;
@@ -226,16 +238,20 @@ async fn receive_files(
     keeper: &StorageHandle,
     pipe: &mut Pipe,
     mut sink: SnapshotSink,
-) -> Result<SnapshotSink, String> {
+) -> Result<SnapshotSink, SnapshotRejection> {
     loop {
         let chunk = match next_frame(pipe).await? {
             FrameKind::Chunk(chunk) => chunk,
             FrameKind::End(_) if sink.next().is_none() => return Ok(sink),
             FrameKind::End(_) => {
-                return Err("the sender ended the transfer before all files were complete".to_owned());
+                return Err("the sender ended the transfer before all files were complete"
+                    .to_owned()
+                    .into());
             }
             FrameKind::Header(_) | FrameKind::Manifest(_) => {
-                return Err("protocol error: received a second snapshot header".to_owned());
+                return Err("protocol error: received a second snapshot header"
+                    .to_owned()
+                    .into());
             }
         };
         // Earlier releases send every file after the first incomplete one from its beginning.
@@ -250,10 +266,21 @@ async fn receive_files(
                 chunk.offset + duplicate_bytes,
                 &chunk.data[duplicate_bytes as usize..],
             );
-            written.map(|()| sink)
+            match written {
+                Ok(()) => Ok(sink),
+                // The volume has filled meanwhile, or does not report its size. The installation needs space too.
+                Err(error) if error.is_no_space() => Err(SnapshotRejection::NoSpace {
+                    available_bytes: received_bytes(&sink).sum::<u64>() / 8 * 7,
+                }),
+                Err(error) => Err(to_text(error).into()),
+            }
         };
-        sink = keeper.run(write).await.map_err(to_text)?.map_err(to_text)?;
+        sink = keeper.run(write).await.map_err(to_text)??;
     }
+}
+
+fn received_bytes(sink: &SnapshotSink) -> impl Iterator<Item = u64> {
+    (0..sink.files().len()).filter_map(|file| sink.received(file))
 }
 
 /// Receives the manifest, which starts in the header. Memory is allocated as the bytes arrive, not for the announced size.

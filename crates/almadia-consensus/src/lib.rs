@@ -127,3 +127,9 @@ pub use sole_voter::SoleVoter;
 pub use storage_thread::{NewestView, StorageHandle, StorageStopped};
 pub use wire::inspect::{brings_own_term, vote_given, vote_question};
 pub use witness::WitnessOptions;
+
+/// Items for Almadia's own crates, without a compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::health_monitor::stop_without_files;
+}

@@ -153,12 +153,7 @@ async fn start_on(wal: Wal, peers: impl PeerNetwork) -> (Raft, StorageHandle) {
     let keeper = StorageHandle::spawn_slow(keeper, || JOB_TIME);
     let liveness = Arc::new(Liveness::new(Settings::default()));
     let (log, machine, view) = storage(wal, store, keeper.clone(), None);
-    let state = OutboundSnapshotSource {
-        keeper: keeper.clone(),
-        newest: NewestView::new(move || view.load_full()),
-        purge_guards: Default::default(),
-        shortage: Default::default(),
-    };
+    let state = OutboundSnapshotSource::new(keeper.clone(), NewestView::new(move || view.load_full()));
     let network = PeerClientFactory::new(
         OWN,
         Arc::new(peers),

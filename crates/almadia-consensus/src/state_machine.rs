@@ -272,6 +272,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.liveness.unapplied.applied(index);
         self.metrics.snapshots_installed.inc();
         self.metrics.installs.note(started_at.elapsed());
+        tracing::info!(%index, duration_ms = started_at.elapsed().as_millis() as u64, "installed snapshot");
         applier.sink.applied(AppliedBatch {
             index,
             term,

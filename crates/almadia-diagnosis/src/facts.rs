@@ -216,6 +216,10 @@ impl<'a> MemberState<'a> {
         }
     }
 
+    pub(crate) fn has_lost_files(&self) -> bool {
+        self.health_problem() == Some("files_lost")
+    }
+
     /// Whether the member can acknowledge a write, as far as is known.
     pub(crate) fn is_working(&self) -> bool {
         let is_unready = self

@@ -449,3 +449,24 @@ fn rules_read_only_exported_metrics() {
         assert!(exported.contains(name), "{name}");
     }
 }
+
+#[test]
+fn member_without_files_must_be_saved_once_the_quorum_is_lost() {
+    let mut facts = healthy();
+    let mut lose = |at: usize| {
+        facts.members[at].health = Some(message!(MemberHealthResponse {
+            problem: "files_lost".to_owned(),
+            fails_readiness: true
+        }));
+        facts.members[at].metrics = metric_samples("etcd_server_has_leader 0");
+        facts.members[at].links[0].error = "refused".to_owned();
+        facts.clone()
+    };
+    let [one, _, mut all] = [2, 1, 0].map(&mut lose);
+    all.leader_view = None;
+    check(&one, "files_lost:c no_failure_tolerance", "c");
+    check(&all, "files_lost:a files_lost:b files_lost:c no_quorum", "");
+    let advises_snapshot =
+        |facts| format!("{:?}", findings(facts)).contains("snapshot save c.db --endpoints c:1");
+    assert_eq!([&one, &all].map(advises_snapshot), [false, true]);
+}

@@ -29,6 +29,10 @@ pub use released::*;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::plan::{VolumePlan, or_unlimited};
+
+    /// The device and inode numbers of a file. Some file systems keep them stable only while the file is open.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct FileId(pub(crate) u64, pub(crate) u64);
 }
 
 /// A disk error, with the failed action, the file and the cause.
@@ -91,6 +95,13 @@ pub trait Disk: Send + Sync + Debug {
     fn wal_space(&self) -> Result<Space, DiskError> {
         self.separate_wal_space().unwrap_or_else(|| self.space())
     }
+
+    /// Returns true if `name` certainly does not exist, or names another file than `open`. For `""`, the open file is the
+    /// disk's root. An I/O error proves neither.
+    #[doc(hidden)]
+    fn has_lost(&self, _name: &str, _open: Option<&dyn DiskFile>) -> bool {
+        false
+    }
 }
 
 /// An open file. Offsets are explicit: there is no cursor.
@@ -123,6 +134,11 @@ pub trait DiskFile: Send + Sync + Debug {
     fn sync_all(&self) -> Result<(), DiskError>;
     /// Truncates or grows the file.
     fn set_len(&self, len: u64) -> Result<(), DiskError>;
+    /// Identifies the file independently of its name, if possible.
+    #[doc(hidden)]
+    fn id(&self) -> Option<internal::FileId> {
+        None
+    }
 }
 
 /// Returns whether a name stays below the root: normal components separated by single slashes, or `""` for the root.

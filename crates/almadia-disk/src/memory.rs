@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub use fault::{Failure, Fault, Operation};
 pub use recording::{Recording, Replay};
 
-use crate::{Disk, DiskError, DiskFile, Space};
+use crate::{Disk, DiskError, DiskFile, Space, internal};
 use fault::Faults;
 use pages::{PAGE_BYTES, Pages};
 use recording::{FileId, RecordedCall};
@@ -401,6 +401,14 @@ impl Disk for MemDisk {
             total_bytes,
         })
     }
+
+    fn has_lost(&self, name: &str, open: Option<&dyn DiskFile>) -> bool {
+        let open = open.and_then(DiskFile::id);
+        match self.lock().names.get(name) {
+            Some(DirectoryEntry::File(inode)) => open.is_some_and(|open| open.1 != lock(inode).id),
+            other => other.is_none() && !name.is_empty(),
+        }
+    }
 }
 
 /// An open file of a [`MemDisk`].
@@ -469,6 +477,10 @@ impl MemFile {
 }
 
 impl DiskFile for MemFile {
+    fn id(&self) -> Option<internal::FileId> {
+        Some(internal::FileId(0, lock(&self.inode).id))
+    }
+
     fn len(&self) -> Result<u64, DiskError> {
         let _state = self.begin("measure")?;
         Ok(lock(&self.inode).written.len())

@@ -8,15 +8,16 @@
     reason = "this is the one place where the outside world's files come in"
 )]
 
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, StatVfs};
 use rustix::io::Errno;
 
 use crate::direct::DirectWriter;
+use crate::internal::FileId;
 use crate::{Disk, DiskError, DiskFile, Space};
 
 /// Name of the directory's lock file.
@@ -37,6 +38,8 @@ pub(crate) const UNSIZED: Space = Space {
 #[derive(Debug)]
 pub struct RealDisk {
     root: PathBuf,
+    /// The directory that `root` named when it was locked.
+    directory: File,
     /// Kept open: the lock lasts as long as the descriptor.
     _lock: File,
 }
@@ -60,6 +63,7 @@ impl RealDisk {
         match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self {
                 root: root.to_owned(),
+                directory: File::open(root.join(".")).map_err(failed("open", &shown))?,
                 _lock: lock,
             }),
             Err(Errno::WOULDBLOCK) => Err(DiskError {
@@ -188,6 +192,18 @@ impl Disk for RealDisk {
         space_of(rustix::fs::statvfs(&self.root))
             .map_err(|errno| failed("read the free space of", &self.root.display().to_string())(errno.into()))
     }
+
+    fn has_lost(&self, name: &str, open: Option<&dyn DiskFile>) -> bool {
+        use ErrorKind::{NotADirectory, NotFound};
+        let (name, open) = match name {
+            "" => (".", self.directory.metadata().ok().as_ref().map(id_of)),
+            _ => (name, open.and_then(DiskFile::id)),
+        };
+        match self.root.join(name).metadata() {
+            Ok(named) => open.is_some_and(|open| open != id_of(&named)),
+            Err(error) => matches!(error.kind(), NotFound | NotADirectory),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -261,6 +277,14 @@ impl DiskFile for RealFile {
     fn set_len(&self, len: u64) -> Result<(), DiskError> {
         self.file.set_len(len).map_err(failed("resize", &self.name))
     }
+
+    fn id(&self) -> Option<FileId> {
+        self.file.metadata().ok().as_ref().map(id_of)
+    }
+}
+
+fn id_of(metadata: &Metadata) -> FileId {
+    FileId(metadata.dev(), metadata.ino())
 }
 
 /// Converts the result of `statvfs`. A volume of unknown size (ramfs, some FUSE file systems) reports no blocks or does
@@ -332,6 +356,21 @@ mod tests {
         disk.create("wal/1").unwrap();
         let mode = |path: &str| std::fs::metadata(root.join(path)).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(""), mode("wal"), mode("wal/1")), (0o700, 0o700, 0o600));
+    }
+
+    #[test]
+    fn moved_or_replaced_directory_is_lost() {
+        let place = tempfile::tempdir().unwrap();
+        let (root, moved) = (place.path().join("a"), place.path().join("b"));
+        let disk = RealDisk::open(&root).unwrap();
+        let file = disk.create("1").unwrap();
+        let lost =
+            || [("", None), ("1", Some(&*file)), ("1", None)].map(|(name, open)| disk.has_lost(name, open));
+        assert_eq!(lost(), [false; 3]);
+        std::fs::rename(&root, &moved).unwrap();
+        assert_eq!(lost(), [true; 3]);
+        RealDisk::open(&root).unwrap().create("1").unwrap();
+        assert_eq!(lost(), [true, true, false]);
     }
 
     #[test]

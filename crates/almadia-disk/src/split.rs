@@ -86,6 +86,10 @@ impl Disk for SplitDisk {
     fn separate_wal_space(&self) -> Option<Result<Space, DiskError>> {
         Some(self.wal.space())
     }
+
+    fn has_lost(&self, name: &str, open: Option<&dyn DiskFile>) -> bool {
+        self.of(name).has_lost(name, open)
+    }
 }
 
 fn is_in_wal(name: &str) -> bool {

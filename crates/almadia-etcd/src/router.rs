@@ -360,8 +360,9 @@ fn route<'a, B: ApiBackend>(
 ) -> Result<ResponseFuture<'a>, Status> {
     let (service, method) = names(path).ok_or_else(|| unserved(path))?;
     shared.refuse_as_learner(is_for_learners(service, method))?;
-    // For every method, also those that this member could answer alone: it may be partitioned from the others.
-    if call.wants_leader() && !shared.backend.has_leader() {
+    let is_exempt = || method == "Authenticate" && shared.logs_in_without_quorum();
+    // For every other method, also those that this member could answer alone: it may be partitioned from the others.
+    if call.wants_leader() && !shared.backend.has_leader() && !is_exempt() {
         return Err(ApiError::NoLeader.into());
     }
     // Each in a box of its own: one future for all would be as large as the largest, and moved as a whole for each request.

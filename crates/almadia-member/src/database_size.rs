@@ -6,7 +6,9 @@ use crate::maintenance::SizeMetrics;
 use crate::member::Member;
 use almadia_consensus::{BackgroundJob, ConsensusStopped, Urgency};
 use almadia_metrics::Gauge;
-use almadia_store::disk::StorageError;
+use almadia_store::View;
+use almadia_store::disk::{DiskStore, StorageError};
+use almadia_wal::WalError;
 use std::time::Duration;
 
 /// Polling interval while a compaction finishes in memory.
@@ -48,6 +50,12 @@ pub enum DefragmentError {
     /// A file could not be read or written.
     #[error(transparent)]
     Files(#[from] StorageError),
+    /// The WAL could not be erased.
+    #[error(transparent)]
+    Wal(#[from] WalError),
+    /// The WAL could not be erased, because it has entries whose outcome is unknown.
+    #[error("the WAL has uncommitted entries, and there is no leader; retry when the cluster has a quorum")]
+    Uncommitted,
 }
 
 impl Member {
@@ -71,7 +79,7 @@ impl Member {
         DatabaseSize::new(total_bytes, in_use_bytes, quota_bytes)
     }
 
-    /// Reclaims the disk space of all revisions compacted so far, while the member continues to serve requests.
+    /// Removes all revisions compacted so far from the segments and the WAL, while the member continues to serve requests.
     /// Cancelling the call does not undo completed work.
     ///
     /// # Errors
@@ -79,35 +87,46 @@ impl Member {
     pub async fn defragment(&self) -> Result<(), DefragmentError> {
         let storage = &self.inner.storage;
         let _running = DefragmentGuard::begin(&storage.sizes().defragmentations);
+        // Another member may have just acknowledged the compaction. Without a quorum, the local state has to do.
+        let _ = self.confirm_snapshot().await;
         let compacted = self.view().compacted();
         loop {
-            let (newest, sizes) = (
-                self.inner.consensus.newest_view(),
-                SizeMetrics::clone(storage.sizes()),
-            );
-            let piece = storage.keeper().run(move |keeper| {
-                let view = newest.load();
-                let has_more = keeper.defragment(&view, compacted);
-                sizes.measure_files(keeper, &view);
+            let step = self.defragment_step(move |keeper, view| {
                 // The size in use is right only when the compaction has dropped everything from memory.
-                has_more.map(|has_more| {
-                    (
-                        has_more,
-                        view.compacted() == compacted && view.compaction_pending(),
-                    )
-                })
+                let is_compacting = view.compacted() == compacted && view.compaction_pending();
+                Ok((keeper.defragment(view, compacted)?, is_compacting))
             });
-            let piece = self
-                .scheduler()
-                .run(BackgroundJob::GarbageCollection, Urgency::High, piece);
-            let (has_more, is_compacting) =
-                piece.await.map_err(|gone| ConsensusStopped(gone.to_string()))??;
-            match (has_more, is_compacting) {
+            match step.await? {
                 (true, _) => {}
                 (false, true) => tokio::time::sleep(COMPACTION_POLL).await,
-                (false, false) => return Ok(()),
+                (false, false) => return self.erase_log().await,
             }
         }
+    }
+
+    /// Runs a paced job on the storage thread with the newest view, and updates the sizes.
+    pub(crate) async fn defragment_step<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut DiskStore, &View) -> Result<T, DefragmentError> + Send + 'static,
+    ) -> Result<T, DefragmentError> {
+        if self.has_lost_files() {
+            return Err(ConsensusStopped("files are lost".to_owned()).into());
+        }
+        let storage = &self.inner.storage;
+        let (newest, sizes) = (
+            self.inner.consensus.newest_view(),
+            SizeMetrics::clone(storage.sizes()),
+        );
+        let step = storage.keeper().run(move |keeper| {
+            let view = newest.load();
+            let result = job(keeper, &view);
+            sizes.measure_files(keeper, &view);
+            result
+        });
+        let step = self
+            .scheduler()
+            .run(BackgroundJob::GarbageCollection, Urgency::High, step);
+        step.await.map_err(|gone| ConsensusStopped(gone.to_string()))?
     }
 }
 

@@ -34,6 +34,10 @@ impl Member {
         self.consensus().health()
     }
 
+    pub(crate) fn has_lost_files(&self) -> bool {
+        self.health().problem == Some(HealthProblem::FilesLost)
+    }
+
     /// Returns the members that [cannot write](Health::cannot_write), or none if the leader does not respond.
     pub async fn members_unable_to_write(&self) -> Vec<MemberId> {
         let response = self.ask_leader(LeaderRequestKind::UnableToWrite(true).into());
@@ -127,6 +131,9 @@ pub(crate) async fn monitor(member: Member) {
         let Ok(health) = monitor.check(member.resources()).await else {
             return;
         };
+        if member.has_lost_files() {
+            return;
+        }
         let is_follower = !consensus.standing().borrow().leading;
         let is_alone_in_shortage = matches!(
             health.problem,

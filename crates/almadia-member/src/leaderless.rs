@@ -30,7 +30,9 @@ impl Member {
                         Err(_) => true,
                     }
                 };
-                if !is_running {
+                if member.has_lost_files() {
+                    return;
+                } else if !is_running {
                     // The member is stopping, which cancels the caller anyway.
                     return std::future::pending().await;
                 }

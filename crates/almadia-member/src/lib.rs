@@ -21,6 +21,7 @@ mod leaderless;
 mod leases;
 mod limits;
 pub mod log_dump;
+mod log_erasure;
 mod maintenance;
 mod member;
 pub mod membership;
@@ -67,6 +68,7 @@ pub mod internal {
     pub use crate::access::leader_check::is_administrator;
     pub use crate::membership::change_client::{MembershipChange, change_membership};
     pub use crate::overview::inspection::dial_cause;
+    pub use crate::metrics::{MemberLoad, load};
     pub use crate::propose::propose;
     pub use crate::request_error::{RequestError, Shortage};
     pub use crate::settings::{ExpectedSetting, SettingChange, change_setting};

@@ -2,6 +2,7 @@
 //!
 //! The work runs on the storage thread or in small increments, so it does not delay requests.
 
+mod lost_files;
 mod purge;
 mod reclaim;
 mod repair;
@@ -17,13 +18,14 @@ use crate::waiters::ProposalWaiters;
 use almadia_command::{LogIndex, MemberId, Revision};
 use almadia_consensus::{BackgroundJob, Consensus, ConsensusStopped, PeerNetwork, StorageHandle};
 use almadia_disk::Disk;
+use almadia_identity::IDENT_FILE;
 use almadia_metrics::{Gauge, metrics};
 use almadia_store::disk::{DiskStore, ScrubResult};
 use almadia_store::{View, WatchHub};
 use almadia_wal::{Wal, WalError};
 use retention::LogRetention;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -130,9 +132,12 @@ pub struct Maintenance {
 }
 
 impl Maintenance {
-    /// Runs maintenance until consensus stops.
+    /// Runs maintenance until consensus stops or files are lost.
     pub async fn run(self) {
-        let files = SharedFiles::default();
+        let files = SharedFiles {
+            has_identity: !self.disk.has_lost(IDENT_FILE, None),
+            ..SharedFiles::default()
+        };
         tokio::select! {
             biased;
             () = self.work(&files) => {}
@@ -140,6 +145,9 @@ impl Maintenance {
             _ = self.free_memory() => {}
             _ = self.free_disk() => {}
             _ = self.repair() => {}
+        }
+        if let Some(file) = files.lost.get() {
+            self.leave_quorum(file).await;
         }
     }
 
@@ -282,7 +290,11 @@ impl Maintenance {
         let headroom_bytes = self.disk_plan().store_headroom_bytes;
         let is_paced = !fill_failed && self.paces_spares(files);
         let now_ms = self.consensus.clock().now_ms().unwrap_or(0);
+        let (disk, has_identity) = (self.disk.clone(), files.has_identity);
         let work = move |keeper: &mut DiskStore, view: &View| {
+            if let Some(file) = lost_files::check(&*disk, has_identity, &wal, keeper) {
+                return Err(file);
+            }
             keeper.set_headroom_bytes(headroom_bytes);
             keeper.trim_retained_history(view, now_ms);
             let spares = if is_paced {
@@ -296,9 +308,12 @@ impl Maintenance {
                 reserve_file_bytes: keeper.reserve_bytes(),
                 spares_fail: spares.is_err(),
             };
-            (spares.err(), report)
+            Ok((spares.err(), report))
         };
-        let (error, report) = self.on_keeper(work).await?;
+        let (error, report) = self
+            .on_keeper(work)
+            .await?
+            .map_err(|file| ConsensusStopped(format!("{} is lost", files.lost.get_or_init(|| file))))?;
         if matches!(error, Some(WalError::Closed)) {
             // The member is stopping, which says nothing about its disk.
             return Ok(());
@@ -318,6 +333,10 @@ struct SharedFiles {
     report: Mutex<FileReport>,
     /// Starts the checkpoint and the purge that may reopen the gate.
     gate_closed: Notify,
+    /// False for a member that was started without a [`Node`](crate::node::Node).
+    has_identity: bool,
+    /// The file whose loss has ended the work.
+    lost: OnceLock<String>,
 }
 
 impl SharedFiles {

@@ -317,8 +317,8 @@ impl Member {
         consensus.purge(applied).await
     }
 
-    /// Waits until consensus stops or fails, and returns the reason. Unless it requested the stop, the process must
-    /// exit, because the member no longer participates in the cluster.
+    /// Waits until consensus stops or fails, and returns the reason. Unless it requested the stop or has lost its
+    /// files, the process must exit, because the member no longer participates in the cluster.
     pub async fn ended(&self) -> almadia_consensus::ConsensusStopped {
         self.inner.consensus.ended().await
     }
@@ -330,7 +330,9 @@ impl Member {
 
     /// Transfers leadership if this member is the leader, and continues as a follower.
     pub async fn resign(&self) {
-        self.inner.consensus.resign_with(self.transfer_leadership()).await;
+        if !self.has_lost_files() {
+            self.inner.consensus.resign_with(self.transfer_leadership()).await;
+        }
     }
 
     async fn transfer_leadership(&self) {

@@ -1,8 +1,8 @@
 //! Defines the request metrics, and exports all metrics of a member.
 
 use crate::member::Member;
-use almadia_command::LogIndex;
-use almadia_consensus::IndexTimeline;
+use almadia_command::{LogIndex, MemberId};
+use almadia_consensus::{IndexTimeline, Progress};
 use almadia_metrics::{Counter, Histogram, MetricsWriter, metrics};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -41,6 +41,33 @@ pub struct Stages {
     pub committed: Option<Instant>,
     /// When the entry was applied and became readable.
     pub applied: Option<Instant>,
+}
+
+/// A member's queues and log positions, for the simulator's checks.
+#[derive(Clone, Debug)]
+pub struct MemberLoad {
+    /// The proposals and reads that have no response yet.
+    pub pending_count: usize,
+    /// The positions in this member's log.
+    pub progress: Progress,
+    /// Each peer's match index, on the leader.
+    pub replicated: Vec<(MemberId, LogIndex)>,
+    /// The bytes written to the WAL since the start.
+    pub written_bytes: u64,
+    /// The size of the segments and the manifest.
+    pub store_bytes: u64,
+}
+
+/// Reads a member's queues and log positions.
+pub fn load(member: &Member) -> MemberLoad {
+    let inner = &member.inner;
+    MemberLoad {
+        pending_count: inner.proposals.queued() + inner.proposals.undecided() + inner.reads.queued(),
+        progress: inner.consensus.progress(),
+        replicated: inner.consensus.replicated(),
+        written_bytes: inner.storage.log_counters().bytes,
+        store_bytes: inner.storage.sizes().disk_bytes.get(),
+    }
 }
 
 impl Member {

@@ -494,7 +494,7 @@ impl Node {
         };
         tokio::select! {
             biased;
-            ended = self.member.ended() => return Ok(StopReason::ConsensusEnded(ended)),
+            ended = self.failed() => return Ok(StopReason::ConsensusEnded(ended)),
             () = self.removed_for(LAST_ANSWERS) => return self.leave().await,
             () = serve(closing.clone()) => {}
             () = overdue => warn!("timed out waiting for client requests to finish; continuing shutdown"),
@@ -539,6 +539,16 @@ impl Node {
         Ok(())
     }
 
+    /// Waits until consensus fails. A member that has lost its files stays up for a snapshot, without its peers.
+    async fn failed(&self) -> ConsensusStopped {
+        let ended = self.member.ended().await;
+        if self.member.has_lost_files() {
+            self.acceptor.close();
+            std::future::pending::<()>().await;
+        }
+        ended
+    }
+
     /// Waits for a stop request or a scale-down drain, then marks the member as not ready and transfers leadership.
     async fn resign(&self, stop: &watch::Receiver<bool>) {
         tokio::select! {
@@ -579,7 +589,8 @@ impl Node {
              an empty data directory");
         }
         self.shutdown().await?;
-        if member.is_unattended() {
+        // After a loss of files, the path may name other data.
+        if member.is_unattended() && !member.has_lost_files() {
             member.end_file_work().await;
             Identity::retire(&*disk)?;
             info!(

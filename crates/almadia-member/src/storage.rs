@@ -1,6 +1,6 @@
 //! Holds a running member's log, storage thread, watches and size metrics.
 //!
-//! Only consensus writes to the log. Other components can read it and close it.
+//! Only consensus writes to the log. Other components can read, seal and close it.
 
 use crate::access::unapplied;
 use crate::log_dump::LogPage;
@@ -21,6 +21,8 @@ pub(crate) struct MemberStorage {
     wal: Wal,
     keeper: StorageHandle,
     sizes: Arc<SizeMetrics>,
+    /// Held while the log is erased. A second erasure would seal entries that the first one does not purge.
+    pub(crate) erasing: tokio::sync::Mutex<()>,
 }
 
 impl MemberStorage {
@@ -30,6 +32,7 @@ impl MemberStorage {
             wal,
             keeper,
             sizes,
+            erasing: tokio::sync::Mutex::default(),
         }
     }
 
@@ -43,6 +46,10 @@ impl MemberStorage {
 
     pub(crate) fn sizes(&self) -> &SizeMetrics {
         &self.sizes
+    }
+
+    pub(crate) fn wal(&self) -> &Wal {
+        &self.wal
     }
 
     pub(crate) fn log_counters(&self) -> Counters {

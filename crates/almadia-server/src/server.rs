@@ -143,7 +143,6 @@ pub struct Server {
     local_peer: LocalPeer,
     log_times: WalLatencies,
     _peers: AbortOnDrop,
-    _connections: AbortOnDrop,
     /// Reloads certificates while the member runs.
     _certificates: Certificates,
     _marker: Marker,
@@ -344,7 +343,7 @@ impl Server {
         let target_size = TargetSizeWatch::new(config);
         let node = joining.start(Box::new(target_size), Box::new(threads)).await?;
         node.member().set_leader_priority(checked.leader_priority);
-        let upkeep = maintain_connections(dialer, node.member().clone());
+        let upkeep = maintain_connections(dialer, listening, node.member().clone());
         let advertised = config.advertise_peer_urls.clone();
         tokio::spawn(first_start::compare(node.member().clone(), advertised));
         tokio::spawn(first_start::warn_if_alone(node.member().clone(), config.clone()));
@@ -352,8 +351,7 @@ impl Server {
             node,
             local_peer,
             log_times,
-            _peers: listening,
-            _connections: AbortOnDrop(peers.spawn(upkeep)),
+            _peers: AbortOnDrop(peers.spawn(upkeep)),
             _certificates: certificates,
             _marker: marker,
             _wal_dir: wal_dir,
@@ -379,14 +377,16 @@ impl Server {
     }
 }
 
-/// Verifies the peers' processes, and keeps the connections that a failover needs. Runs until dropped.
-async fn maintain_connections(dialer: PeerDialer, member: Member) {
-    let registry = member.clone();
+/// Verifies the peers' processes, and keeps the connections that a failover needs. When consensus ends, it closes the
+/// peer port, so that the peers treat a process that stays up without its files as down.
+async fn maintain_connections(dialer: PeerDialer, _listening: AbortOnDrop, member: Member) {
+    let (registry, failover) = (member.clone(), member.clone());
     let registered = Arc::new(move |peer| registry.registered_peer_urls(peer));
-    tokio::join!(
-        dialer.clone().detect_duplicates(registered),
-        dialer.stay_connected(move || (member.failover_peers(), member.members().len())),
-    );
+    tokio::select! {
+        () = dialer.clone().detect_duplicates(registered) => {}
+        () = dialer.stay_connected(move || (failover.failover_peers(), failover.members().len())) => {}
+        _ = member.ended() => {}
+    }
 }
 
 fn unix_time_ms() -> u64 {

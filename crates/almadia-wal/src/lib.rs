@@ -37,5 +37,11 @@ pub use writer::Writer;
 #[doc(hidden)]
 pub use released::*;
 
+/// Items for Almadia's own crates, without a compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::segment_pool::{erase_sealed, lost_segment, seal};
+}
+
 #[cfg(test)]
 mod tests;

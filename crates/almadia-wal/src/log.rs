@@ -21,14 +21,17 @@ pub(crate) enum WriteRequest {
     Vote(Vote, CompletionCallback),
     Truncate(LogId, CompletionCallback),
     Purge(LogId),
+    /// Continues the log in this zeroed file; see [`crate::internal::seal`].
+    Seal(PreallocatedSegment, CompletionCallback),
 }
 
 impl WriteRequest {
     pub(crate) fn into_done(self) -> Option<CompletionCallback> {
         match self {
-            WriteRequest::Append(_, done) | WriteRequest::Vote(_, done) | WriteRequest::Truncate(_, done) => {
-                Some(done)
-            }
+            WriteRequest::Append(_, done)
+            | WriteRequest::Vote(_, done)
+            | WriteRequest::Truncate(_, done)
+            | WriteRequest::Seal(_, done) => Some(done),
             WriteRequest::Purge(_) => None,
         }
     }
@@ -46,6 +49,10 @@ pub(crate) struct LogState {
     /// All segments, from the oldest to the active one, with consecutive numbers.
     pub segments: VecDeque<Arc<Segment>>,
     pub spares: VecDeque<PreallocatedSegment>,
+    /// The newest segment whose contents must be erased when it is purged, or 0.
+    pub sealed: u64,
+    /// Unused files that may have entries from before the last seal. They are zeroed or removed.
+    pub unerased: Vec<PreallocatedSegment>,
     pub next_spare: u64,
     /// Size of the next preallocated segment.
     pub spare_bytes: u64,
@@ -75,6 +82,8 @@ impl LogState {
             unwritten_truncations: VecDeque::new(),
             segments: VecDeque::new(),
             spares,
+            sealed: 0,
+            unerased: Vec::new(),
             next_spare,
             spare_bytes,
             reserved_bytes: 0,

@@ -77,11 +77,14 @@ impl UnfinishedSpare {
             "a segment is whole blocks"
         );
         let file = Arc::from(disk.create_for_log(&name)?);
-        let spare = PreallocatedSegment { name, bytes, file };
-        Ok(Self {
+        Ok(Self::overwriting(PreallocatedSegment { name, bytes, file }))
+    }
+
+    pub(crate) fn overwriting(spare: PreallocatedSegment) -> Self {
+        Self {
             spare,
             filled_bytes: 0,
-        })
+        }
     }
 
     /// Writes up to `bytes_max` more zeros. Returns true if the spare is complete and durable. Removes it on an error.

@@ -1,4 +1,4 @@
-//! Recycles purged segments and keeps spare ones ready.
+//! Recycles or erases purged segments, detects lost ones, and keeps spare ones ready.
 //!
 //! It runs on the storage thread, never in the hot path, and never touches the active segment.
 
@@ -8,10 +8,10 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use almadia_disk::DiskError;
 use almadia_disk::internal::VolumePlan;
 
-use crate::WalError;
-use crate::log::SharedLog;
+use crate::log::{SharedLog, WriteRequest};
 use crate::segment::{self, DIRECTORY, PreallocatedSegment, UnfinishedSpare};
 use crate::wal::Wal;
+use crate::{CompletionCallback, WalError};
 
 /// The zeros that one call of [`Wal::fill_spare`] writes. The next sync of the log may have to wait for them.
 const FILL_SLICE_BYTES: u64 = 128 * 1024;
@@ -27,6 +27,47 @@ pub struct SegmentPool {
     pub removed: u64,
     /// Number of spare segments available.
     pub ready: u64,
+}
+
+/// Returns the name of a segment that something other than the log has removed, replaced or truncated.
+pub fn lost_segment(wal: &Wal) -> Option<String> {
+    // A segment that is being retired has no name, but is still listed.
+    let _maintenance = wal.lock_maintenance();
+    let segments = wal.shared.lock().segments.clone();
+    let lost = segments.iter().find(|segment| {
+        wal.shared.disk.has_lost(&segment.name, Some(&*segment.file))
+            || segment.file.len().is_ok_and(|bytes| bytes < segment.bytes)
+    });
+    lost.map(|segment| segment.name.clone())
+}
+
+/// Zeroes a spare, and asks the writer to continue in it. Once `done` reports success, no older file is reused with its
+/// contents. A restart forgets that.
+pub fn seal(wal: &Wal, done: CompletionCallback) -> Result<(), WalError> {
+    let _maintenance = wal.lock_maintenance();
+    let spare = wal.shared.lock().spares.pop_back();
+    let mut next = spare
+        .map(UnfinishedSpare::overwriting)
+        .map_or_else(|| wal.begin_spare(), Ok)?;
+    next.fill(&*wal.shared.disk, u64::MAX)?;
+    wal.request(done, |_, done| WriteRequest::Seal(next.spare, done));
+    Ok(())
+}
+
+/// Zeroes or removes the files from before the last [`seal`]. Returns false if some still await a synced purge.
+pub fn erase_sealed(wal: &Wal) -> Result<bool, WalError> {
+    match wal.prepare_spares() {
+        // A new spare is not needed for this, and is attempted only after all old files have been reused.
+        Err(WalError::Disk(error)) if error.cause.kind() == ErrorKind::StorageFull => {}
+        prepared => _ = prepared?,
+    }
+    wal.shared.disk.sync_dir(DIRECTORY)?;
+    let state = wal.shared.lock();
+    Ok(state.unerased.is_empty()
+        && state
+            .segments
+            .iter()
+            .all(|segment| segment.sequence > state.sealed))
 }
 
 impl Wal {
@@ -107,10 +148,13 @@ impl Wal {
         let spare = {
             let mut state = self.shared.lock();
             state.check()?;
-            if state.spares.len() <= kept_max {
+            if state.unerased.len() > self.shared.spares_min.saturating_sub(state.spares.len()) {
+                state.unerased.pop()
+            } else if state.spares.len() > kept_max {
+                state.spares.pop_back()
+            } else {
                 return Ok(false);
             }
-            state.spares.pop_back()
         };
         if let Some(spare) = spare {
             self.shared.disk.remove(&spare.name)?;
@@ -171,11 +215,15 @@ impl Wal {
         );
         is_synced?;
         if let Some(name) = spare_name {
-            state.spares.push_back(PreallocatedSegment {
+            let spare = PreallocatedSegment {
                 name,
                 bytes: oldest.bytes,
                 file: Arc::clone(&oldest.file),
-            });
+            };
+            match oldest.sequence <= state.sealed {
+                true => state.unerased.push(spare),
+                false => state.spares.push_back(spare),
+            }
             result.recycled += 1;
         } else {
             result.removed += 1;
@@ -205,6 +253,9 @@ impl Wal {
     fn begin_spare(&self) -> Result<UnfinishedSpare, DiskError> {
         self.fit_spares_to_volume();
         let mut state = self.shared.lock();
+        if let Some(spare) = state.unerased.pop() {
+            return Ok(UnfinishedSpare::overwriting(spare));
+        }
         let (name, bytes) = (segment::spare_name(state.next_spare), state.spare_bytes);
         state.next_spare += 1;
         drop(state);

@@ -113,7 +113,7 @@ impl Wal {
         });
     }
 
-    fn request(
+    pub(crate) fn request(
         &self,
         done: CompletionCallback,
         change: impl FnOnce(&mut LogState, CompletionCallback) -> WriteRequest,
@@ -250,7 +250,12 @@ impl Wal {
     /// The size of the log's files, spares included.
     pub fn disk_bytes(&self) -> u64 {
         let state = self.shared.lock();
-        let spares: u64 = state.spares.iter().map(|spare| spare.bytes).sum();
+        let spares: u64 = state
+            .spares
+            .iter()
+            .chain(&state.unerased)
+            .map(|spare| spare.bytes)
+            .sum();
         spares + state.segments.iter().map(|segment| segment.bytes).sum::<u64>()
     }
 

@@ -149,6 +149,7 @@ impl Writer {
                 self.store_hint();
                 return Ok(false);
             }
+            self.seal_if_requested()?;
             self.group.is_open = true;
             self.fill();
             if self.group.frame.is_empty() {
@@ -252,12 +253,39 @@ impl Writer {
         Ok(!self.pending.is_empty())
     }
 
-    /// Moves requests into the frame until it is full.
+    fn seal_if_requested(&mut self) -> Result<(), WalError> {
+        let is_seal = matches!(self.pending.front(), Some(WriteRequest::Seal(..)));
+        let Some(WriteRequest::Seal(spare, done)) = is_seal.then(|| self.pending.pop_front()).flatten()
+        else {
+            return Ok(());
+        };
+        match self.rotate(spare) {
+            Ok(()) => {
+                let state = &mut *self.shared.lock();
+                state.sealed = self.current.sequence - 1;
+                state.unerased.extend(state.spares.drain(..));
+            }
+            Err(error) if is_missing(&error) => {
+                done(Err(error.into()));
+                return Ok(());
+            }
+            Err(error) => {
+                self.group.waiting.push(done);
+                return Err(self.fail(error));
+            }
+        }
+        done(Ok(()));
+        Ok(())
+    }
+
+    /// Moves requests into the frame until it is full, or up to a seal.
     fn fill(&mut self) {
         self.group.begin(self.metadata);
         while let Some(request) = self.pending.front() {
             let WriteRequest::Append(entries, _) = request else {
-                if !self.group.fits(SMALL_ITEM_BYTES, self.frame_bytes_max) {
+                if matches!(request, WriteRequest::Seal(..))
+                    || !self.group.fits(SMALL_ITEM_BYTES, self.frame_bytes_max)
+                {
                     return;
                 }
                 self.group.add_small(request);
@@ -314,14 +342,21 @@ impl Writer {
             return Ok(true);
         }
         // The last block is kept for an early purge, unless a next segment is certain.
-        let Some(spare) = self.take_spare(HEADER_BYTES + frame_bytes + BLOCK_BYTES as u64)? else {
-            return Ok(false);
-        };
-        match end == self.current.bytes {
-            true => self.shared.lock().spares.push_front(spare),
-            false => self.rotate(spare)?,
+        while let Some(spare) = self.take_spare(HEADER_BYTES + frame_bytes + BLOCK_BYTES as u64)? {
+            if end == self.current.bytes {
+                self.shared.lock().spares.push_front(spare);
+                return Ok(true);
+            }
+            match self.rotate(spare) {
+                Err(error) if is_missing(&error) => continue,
+                rotated => rotated?,
+            }
+            // A busy log gets larger segments; an idle member stays small.
+            let mut state = self.shared.lock();
+            state.spare_bytes = (state.spare_bytes * 2).min(self.shared.segment_bytes_max);
+            return Ok(true);
         }
-        Ok(true)
+        Ok(false)
     }
 
     /// Writes and syncs a queued purge before the group that waits for space, if that frees a segment for the group.
@@ -373,16 +408,14 @@ impl Writer {
         let mut state = self.shared.lock();
         state.segments.push_back(Arc::clone(&segment));
         state.counters.rotations += 1;
-        // A busy log gets larger segments; an idle member stays small.
-        state.spare_bytes = (state.spare_bytes * 2).min(self.shared.segment_bytes_max);
         drop(state);
         (self.current, self.offset) = (segment, HEADER_BYTES);
         self.observer.segment_begins();
         Ok(())
     }
 
-    /// Takes or creates a spare segment, or returns `None` if the disk is full. This is the only retryable failure,
-    /// because a new spare contains no acknowledged data.
+    /// Takes or creates a spare segment, or returns `None` if the disk is full or the directory is missing. This may be
+    /// retried, because a new spare contains no acknowledged data.
     fn take_spare(&mut self, bytes_min: u64) -> Result<Option<PreallocatedSegment>, DiskError> {
         let mut state = self.shared.lock();
         if let Some(position) = state.spares.iter().position(|spare| spare.bytes >= bytes_min) {
@@ -396,7 +429,7 @@ impl Writer {
         for bytes in [wanted, self.segment_bytes_min.max(bytes_min)] {
             match self.make_spare(bytes) {
                 Ok(spare) => return Ok(Some(spare)),
-                Err(error) if is_out_of_space(&error) => {}
+                Err(error) if is_out_of_space(&error) || is_missing(&error) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -474,6 +507,12 @@ fn is_out_of_space(error: &DiskError) -> bool {
     )
 }
 
+/// Whether another program has removed a spare or the directory. That must not end the process, which may hold the last
+/// copy of the data. The member finds out with [`crate::internal::lost_segment`].
+fn is_missing(error: &DiskError) -> bool {
+    matches!(error.cause.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
 impl Drop for Writer {
     fn drop(&mut self) {
         self.shared.close();
@@ -516,6 +555,7 @@ impl WriteGroup {
     fn add_small(&mut self, request: &WriteRequest) {
         match request {
             WriteRequest::Append(..) => unreachable!("entries are added one by one"),
+            WriteRequest::Seal(..) => unreachable!("a seal lies between two frames"),
             WriteRequest::Vote(vote, _) => {
                 self.metadata.vote = Some(*vote);
                 self.frame.vote(*vote);

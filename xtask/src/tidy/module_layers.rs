@@ -19,7 +19,7 @@ const IMPORTERS: &[(&str, &str, &[&str])] = &[
     (API, "context", &["router", "services", "http"]),
     (CONSENSUS, "consensus", &["health_monitor"]),
     (CONSENSUS, "Consensus", &["released"]),
-    (CONSENSUS, "health_monitor", &[]),
+    (CONSENSUS, "health_monitor", &["lib"]),
 ];
 
 /// Checks that no module imports one above it.

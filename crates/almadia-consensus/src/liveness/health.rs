@@ -77,6 +77,8 @@ pub enum HealthProblem {
     CheckpointFailed,
     /// The data volume does not complete a checkpoint in time.
     CheckpointStalled,
+    /// Files that a restart needs are gone, so consensus has stopped. This problem is permanent, and independent of the peers.
+    FilesLost,
 }
 
 impl HealthProblem {
@@ -90,6 +92,7 @@ impl HealthProblem {
         Self::DataVolumeFull,
         Self::CheckpointFailed,
         Self::CheckpointStalled,
+        Self::FilesLost,
     ];
 
     /// Returns the name used in metrics and JSON.
@@ -103,6 +106,7 @@ impl HealthProblem {
             Self::DataVolumeFull => "data_volume_full",
             Self::CheckpointFailed => "checkpoint_failed",
             Self::CheckpointStalled => "checkpoint_stalled",
+            Self::FilesLost => "files_lost",
         }
     }
 }
@@ -118,6 +122,7 @@ impl fmt::Display for HealthProblem {
             Self::DataVolumeFull => "the data volume (--data-dir) is full: checkpoints cannot be written",
             Self::CheckpointFailed => "the data volume (--data-dir) is failing: checkpoints cannot be written",
             Self::CheckpointStalled => "the data volume (--data-dir) is stalled: checkpoints do not complete in time",
+            Self::FilesLost => "files of the data directory or of --wal-dir were deleted, moved or replaced",
             Self::LowOnMemory => "memory is nearly exhausted",
             Self::ApplyStalled => {
                 "committed entries are not being applied: a read from the data directory hangs or fails"

@@ -105,15 +105,29 @@ impl Liveness {
         self.state().health
     }
 
-    /// Stores and returns the result of a health check, preserving the leader priority.
+    /// Stores and returns the result of a health check, preserving the leader priority and a loss of files.
     pub(crate) fn set_health(&self, health: Health, declines_leadership: bool) -> Health {
         let mut state = self.state();
+        if state.health.problem == Some(HealthProblem::FilesLost) {
+            return state.health;
+        }
         state.declines_leadership = declines_leadership;
         state.health = Health {
             leader_priority: state.health.leader_priority,
             ..health
         };
         state.health
+    }
+
+    pub(crate) fn note_lost_files(&self) {
+        let problem = Some(HealthProblem::FilesLost);
+        self.set_health(
+            Health {
+                problem,
+                ..Health::default()
+            },
+            true,
+        );
     }
 
     pub(crate) fn set_leader_priority(&self, priority: u32) {

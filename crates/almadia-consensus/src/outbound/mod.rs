@@ -271,7 +271,7 @@ impl NetSnapshot<TypeConfig> for PeerClient {
         let sent = tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = snapshot::send(pipe, vote, &self.state) => sent,
+            sent = snapshot::send(MemberId(peer), pipe, vote, &self.state) => sent,
         };
         match &sent {
             Ok(_) => {

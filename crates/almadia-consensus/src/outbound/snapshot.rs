@@ -11,6 +11,8 @@ use crate::storage_thread::{NewestView, StorageHandle};
 use crate::wire::snapshot::{
     Chunk, FrameKind, SnapshotAck, SnapshotAckKind, SnapshotFrame, SnapshotHeader, decode,
 };
+use almadia_command::MemberId;
+use almadia_pacing::LogThrottle;
 use almadia_store::disk::SnapshotSource;
 use bytes::Bytes;
 use openraft::errors::{NetworkError, StreamingError};
@@ -36,8 +38,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for the receiver's error message after it has stopped reading.
 const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The OS error text that is the only sign of a full disk from earlier releases, which send it mid-transfer.
-const NO_SPACE_TEXT: &str = "No space left";
+/// Number of peers and causes for which a repeated failure is not logged again.
+const LOGGED_FAILURES_MAX: usize = 16;
 
 /// The resources needed to send this member's snapshots.
 #[derive(Clone)]
@@ -50,6 +52,7 @@ pub struct OutboundSnapshotSource {
     pub purge_guards: PurgeGuards,
     /// Low-space reports from receivers.
     pub shortage: LowSpaceReport,
+    logged_failures: Arc<Mutex<LogThrottle<(MemberId, String)>>>,
 }
 
 impl OutboundSnapshotSource {
@@ -60,6 +63,7 @@ impl OutboundSnapshotSource {
             newest,
             purge_guards: PurgeGuards::default(),
             shortage: LowSpaceReport::default(),
+            logged_failures: Arc::new(Mutex::new(LogThrottle::new(LOGGED_FAILURES_MAX))),
         }
     }
 }
@@ -94,26 +98,64 @@ fn failure(reason: impl ToString) -> TransferFailure {
     }
 }
 
+/// Logs the end of a transfer when it is dropped, because openraft cancels a transfer by dropping it.
+struct TransferLog<'a> {
+    state: &'a OutboundSnapshotSource,
+    peer: MemberId,
+    bytes: u64,
+    started_at: Instant,
+    failure: Option<String>,
+}
+
+impl Drop for TransferLog<'_> {
+    fn drop(&mut self) {
+        let (peer, bytes, duration_ms) = (
+            self.peer,
+            self.bytes,
+            self.started_at.elapsed().as_millis() as u64,
+        );
+        let Some(reason) = &self.failure else {
+            return tracing::info!(%peer, bytes, duration_ms, "sent snapshot");
+        };
+        let mut logged = self
+            .state
+            .logged_failures
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if logged.is_due(&(peer, reason.clone()), Instant::now()) {
+            tracing::warn!(%peer, bytes, duration_ms, reason, "failed to send a snapshot");
+        }
+    }
+}
+
 /// Sends the newest state and waits for the receiver's result.
 pub async fn send(
+    peer: MemberId,
     pipe: Pipe,
     vote: RaftVote,
     state: &OutboundSnapshotSource,
 ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-    let mut sent_bytes = 0;
+    let mut log = TransferLog {
+        state,
+        peer,
+        bytes: 0,
+        started_at: Instant::now(),
+        failure: Some("the transfer was cancelled".to_owned()),
+    };
     let TransferFailure {
         reason,
         available_bytes,
-    } = match transfer(pipe, vote, state, &mut sent_bytes).await {
+    } = match transfer(pipe, vote, state, &mut log).await {
         Ok(response) => {
+            log.failure = None;
             state.shortage.report().take();
             return Ok(response);
         }
         Err(error) => error,
     };
-    // Some of the bytes were still in flight.
-    let estimate = (sent_bytes > 0 && reason.contains(NO_SPACE_TEXT)).then_some(sent_bytes / 8 * 7);
-    if let Some(bytes) = available_bytes.or(estimate) {
+    log.failure = Some(reason.clone());
+    drop(log);
+    if let Some(bytes) = available_bytes {
         *state.shortage.report() = Some((bytes, Instant::now() + SHORTAGE_LIFETIME));
         tokio::time::sleep(SHORTAGE_PAUSE).await;
         remove_garbage(state).await;
@@ -140,12 +182,12 @@ async fn remove_garbage(state: &OutboundSnapshotSource) {
     }
 }
 
-/// Transfers one snapshot. `sent_bytes` includes the file bytes that the receiver already had.
+/// Transfers one snapshot.
 async fn transfer(
     mut pipe: Pipe,
     vote: RaftVote,
     state: &OutboundSnapshotSource,
-    sent_bytes: &mut u64,
+    log: &mut TransferLog<'_>,
 ) -> Result<SnapshotResponse<TypeConfig>, TransferFailure> {
     let newest = state.newest.clone();
     // If the checkpoint fails, as on a full volume, the receiver gets the last one and then the log after it.
@@ -159,9 +201,10 @@ async fn transfer(
         .await;
     let source = Arc::new(opened.map_err(failure)?.map_err(failure)?);
     let index = source.applied().0;
+    log.bytes = source.bytes();
     // The files may hold deleted data, so a slow receiver keeps them no longer than it keeps the log. The next transfer
     // resumes with the files that the two snapshots share.
-    let sending = send_files(&mut pipe, vote, state, source, sent_bytes);
+    let sending = send_files(&mut pipe, vote, state, source, log.peer);
     let sent = state.purge_guards.unless_overtaken(index, sending).await;
     sent.ok_or_else(|| failure("the log after the snapshot was purged during the transfer"))??;
     // This wait holds no file. With a deadline, an installation that takes longer would be repeated forever.
@@ -178,13 +221,14 @@ async fn send_files(
     vote: RaftVote,
     state: &OutboundSnapshotSource,
     source: Arc<SnapshotSource>,
-    sent_bytes: &mut u64,
+    peer: MemberId,
 ) -> Result<(), TransferFailure> {
     send_header(pipe, vote, source.header().clone()).await?;
     let receipt = unless_stalled(receive_receipt(pipe)).await??;
     let Some(SnapshotAckKind::ResumeAt(from)) = receipt.kind else {
         return Err(failure("unexpected response to the snapshot header"));
     };
+    tracing::info!(%peer, index = %source.applied().0, bytes = source.bytes(), "sending snapshot");
     for (file, listed) in source.files().iter().enumerate() {
         let by_position = match file.cmp(&(from.file as usize)) {
             Ordering::Less => listed.bytes,
@@ -192,8 +236,7 @@ async fn send_files(
             Ordering::Greater => 0,
         };
         let offset = receipt.received.get(file).copied().unwrap_or(by_position);
-        *sent_bytes += offset.min(listed.bytes);
-        send_file(pipe, state, &source, (file, offset), sent_bytes).await?;
+        send_file(pipe, state, &source, (file, offset)).await?;
     }
     send_frame(pipe, FrameKind::End(true)).await
 }
@@ -224,7 +267,6 @@ async fn send_file(
     state: &OutboundSnapshotSource,
     source: &Arc<SnapshotSource>,
     (file, mut offset): (usize, u64),
-    sent_bytes: &mut u64,
 ) -> Result<(), TransferFailure> {
     while offset < source.files()[file].bytes {
         let reader = source.clone();
@@ -245,7 +287,6 @@ async fn send_file(
         let file = u32::try_from(file).expect("a snapshot has at most thousands of files");
         send_frame(pipe, FrameKind::Chunk(Chunk { file, offset, data })).await?;
         offset += len;
-        *sent_bytes += len;
     }
     Ok(())
 }

@@ -19,6 +19,7 @@ pub(crate) enum Rule {
 
 /// A rule comes before those that report its symptoms. `docs/operating/doctor.md` lists every kind of finding.
 pub(crate) const RULES: &[Rule] = &[
+    Rule::Member(storage::files_lost),
     Rule::Cluster(members::different_clusters),
     Rule::Member(network::certificate_expiry),
     Rule::Member(network::dns),

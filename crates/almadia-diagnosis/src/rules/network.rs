@@ -166,7 +166,9 @@ fn bad_links<'a>(
     member: &MemberState<'_>,
     check: LinkCheck,
 ) -> Vec<(&'a MemberState<'a>, String)> {
-    let should_connect = |end: &MemberState<'_>| end.presence == Presence::Running && !end.is_set(ISOLATED);
+    let should_connect = |end: &MemberState<'_>| {
+        end.presence == Presence::Running && !end.is_set(ISOLATED) && !end.has_lost_files()
+    };
     let links = cluster.members().filter_map(|peer| {
         let tests = Vec::from_iter(member.link_to(peer).into_iter().chain(peer.link_to(member)));
         Some((peer, check(&tests)?)).filter(|_| should_connect(member) && should_connect(peer))

@@ -10,7 +10,8 @@ use crate::thresholds::{ELECTION_COUNT, ELECTION_WINDOW_MINUTES};
 pub(super) fn no_quorum(cluster: &ClusterState<'_>) -> Option<Finding> {
     let (quorum, voter_count, is_listed) = (cluster.quorum(), cluster.voter_count(), cluster.is_listed());
     let voters = cluster.members().filter(|member| member.votes || !is_listed);
-    let (running, missing): (Vec<_>, Vec<_>) = voters.partition(|voter| voter.presence == Presence::Running);
+    let (running, missing): (Vec<_>, Vec<_>) =
+        voters.partition(|voter| voter.presence == Presence::Running && !voter.has_lost_files());
     let is_lost = match is_listed {
         true => voter_count < quorum + missing.len(),
         false => running.len() < quorum && !cluster.has_leader(),

@@ -10,6 +10,20 @@ use crate::thresholds::{INDEX_SHARE, SLOW_SYNC_MS, SLOW_SYNC_WAIT_MS, STALLED_SY
 
 const LARGEST_PREFIXES: &str = "du --depth 3";
 
+pub(super) fn files_lost(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    member.has_lost_files().then(|| {
+        let finding = member.fault("files_lost", "has left the quorum, because its files were deleted, moved or replaced");
+        match cluster.has_leader() {
+            true => finding.advise("replace the member; do not restart it on the remaining files or on a copy"),
+            false => finding.advise(format!(
+                "do not stop it, because it may hold the last copy of the data. Run 'almadia snapshot save {}.db \
+                 --endpoints {}' first, and then follow the manual's disaster recovery",
+                member.name, member.facts.endpoint
+            )),
+        }
+    })
+}
+
 pub(super) fn disk_stalled(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
     let pending = member
         .facts
@@ -156,15 +170,13 @@ pub(super) fn unhealthy(cluster: &ClusterState<'_>, member: &MemberState<'_>) ->
         .health
         .as_ref()
         .map_or(problem, |health| &health.description);
-    (!["disk_stalled", "low_on_memory"].contains(&problem) && disk_full(cluster, member).is_none()).then(
-        || {
-            member
-                .fault("unhealthy", format!("is unhealthy: {description}"))
-                .advise(
-                    "check the disk of --data-dir for I/O errors, a read-only mount or a throughput limit",
-                )
-        },
-    )
+    (!["files_lost", "disk_stalled", "low_on_memory"].contains(&problem)
+        && disk_full(cluster, member).is_none())
+    .then(|| {
+        member
+            .fault("unhealthy", format!("is unhealthy: {description}"))
+            .advise("check the disk of --data-dir for I/O errors, a read-only mount or a throughput limit")
+    })
 }
 
 /// Reports an alarm that does not clear by itself.

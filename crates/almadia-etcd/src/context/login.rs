@@ -2,7 +2,7 @@
 
 use super::{Caller, ServiceContext};
 use crate::auth::{draw_secret, now_ms};
-use crate::backend::ApiBackend;
+use crate::backend::{ApiBackend, HealthProblem};
 use crate::error::ApiError;
 use crate::proto::etcdserverpb as pb;
 use almadia_command::{Actor, AuthChange, AuthChangeKind, Command, Kind};
@@ -34,7 +34,9 @@ impl<B: ApiBackend> ServiceContext<B> {
         name: &str,
         password: String,
     ) -> Result<String, Status> {
-        self.read_barrier().await?;
+        if !self.logs_in_without_quorum() {
+            self.read_barrier().await?;
+        }
         self.ensure_token_secret().await?;
         let auth = self.auth_table();
         if !auth.is_enabled() {
@@ -63,6 +65,12 @@ impl<B: ApiBackend> ServiceContext<B> {
         let is_same = now.is_enabled() && now.honours(name, auth.revision());
         let auth = if is_same { now } else { auth };
         Ok(self.access.tokens.issue(&auth, name, now_ms())?)
+    }
+
+    /// A member without its files never has a quorum again, and root must be able to save what it holds.
+    pub(crate) fn logs_in_without_quorum(&self) -> bool {
+        self.backend.health().problem == Some(HealthProblem::FilesLost)
+            && self.backend.unchecked.knows_auth_state()
     }
 
     /// Proposes a token secret if there is none. Members restoring an etcd snapshot cannot agree on one without a log.

@@ -35,7 +35,7 @@ fn wishes(token: u8, name: &str) -> RestoreOptions<'static> {
     }
 }
 
-async fn backup_of(world: &TestCluster, id: MemberId) -> Vec<u8> {
+pub async fn backup_of(world: &TestCluster, id: MemberId) -> Vec<u8> {
     let backup = world.member(id).backup().await.unwrap();
     let mut bytes = Vec::new();
     while (bytes.len() as u64) < backup.bytes() {
@@ -44,7 +44,7 @@ async fn backup_of(world: &TestCluster, id: MemberId) -> Vec<u8> {
     bytes
 }
 
-fn restored(bytes: &[u8], token: u8, name: &str) -> (MemDisk, RestoredMember) {
+pub fn restored(bytes: &[u8], token: u8, name: &str) -> (MemDisk, RestoredMember) {
     let disk = MemDisk::new();
     let archive = Archive::open(bytes).unwrap();
     let restored = restore(Arc::new(disk.clone()), archive, wishes(token, name), |_| {}).unwrap();

@@ -2,7 +2,7 @@
 
 use crate::membership::{add, join, until};
 use almadia_command::MemberId;
-use almadia_disk::PowerLossMode;
+use almadia_disk::{Disk, PowerLossMode};
 use almadia_member::node::ForceNewCluster;
 use almadia_member::{Member, WitnessState};
 use almadia_test_cluster::{PodCluster, SyncLatency, TestCluster, TestStorage, drop_log, get, put};
@@ -290,5 +290,16 @@ async fn self_managed_pair_grows_from_one_and_replaces_a_lost_volume() {
         pods.kill(lost).await;
         pods.wipe(lost);
         assert!(get(&pods.member(started).unwrap(), "k").await.is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn peer_takes_over_from_a_member_without_files() {
+    for is_leader in [true, false] {
+        let (pair, lost, peer) = Pair::start(is_leader).await;
+        pair.world.disk(lost.id()).remove("IDENT").unwrap();
+        sleep(SECOND).await;
+        assert!(lost.propose(put("late", "v")).await.is_err());
+        writes_within(&peer, 3 * SECOND).await;
     }
 }

@@ -33,6 +33,7 @@ impl DiskStore {
             if self.replaced_bytes() > 0 {
                 self.commit(self.current.clone())?;
             }
+            self.remove_erased_history(view);
             return Ok(false);
         }
         Ok(true)

@@ -178,7 +178,11 @@ pub(super) fn read(
         take(Record::without_value(parts, len))?;
     }
     let info = *info;
-    Ok(Some(Arc::new(OpenSegment { info, file, blocks })))
+    Ok(Some(Arc::new(OpenSegment {
+        info,
+        file: file.into(),
+        blocks,
+    })))
 }
 
 /// Reads and decodes the file. Returns no bytes if it is not a valid block.

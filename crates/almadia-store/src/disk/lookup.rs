@@ -25,7 +25,7 @@ pub(crate) struct SegmentSet {
 #[derive(Debug)]
 pub(super) struct OpenSegment {
     pub(super) info: SegmentInfo,
-    pub(super) file: Box<dyn DiskFile>,
+    pub(super) file: Arc<dyn DiskFile>,
     /// The position of each block. Never empty.
     pub(super) blocks: Box<[BlockLocation]>,
 }

@@ -23,6 +23,7 @@ mod inspect;
 mod key_file;
 mod load;
 mod lookup;
+pub(crate) mod lost_files;
 mod manifest;
 mod names;
 mod open;

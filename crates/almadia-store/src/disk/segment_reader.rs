@@ -106,7 +106,7 @@ impl SegmentReader {
     pub(super) fn into_open(self) -> Arc<OpenSegment> {
         Arc::new(OpenSegment {
             info: self.info,
-            file: self.file,
+            file: self.file.into(),
             blocks: self.blocks.into(),
         })
     }

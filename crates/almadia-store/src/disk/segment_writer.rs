@@ -110,7 +110,7 @@ impl SegmentWriter {
         let info = named.inspect_err(|_| remove_unfinished(disk, self.generation))?;
         Ok(Arc::new(OpenSegment {
             info,
-            file: self.file,
+            file: self.file.into(),
             blocks: self.blocks.as_slice().into(),
         }))
     }

@@ -11,6 +11,7 @@ use super::disk_store::DiskStore;
 use super::error::{Damage, StorageError};
 use super::manifest::Manifest;
 use super::names::{self, OUTGOING_DIR};
+use super::segment::SegmentInfo;
 use super::segment_reader::{differs, file_checksum};
 use crate::View;
 
@@ -44,8 +45,8 @@ pub struct SnapshotSource {
 struct PinnedSegment {
     /// The name of a hard link, which needs no file descriptor, or of the segment itself if `open` is set.
     name: String,
-    /// An open handle to the segment, used if the volume does not support hard links.
-    open: Option<Box<dyn DiskFile>>,
+    /// An open handle to the segment, used if the volume does not support hard links, or the name is lost.
+    open: Option<Arc<dyn DiskFile>>,
 }
 
 /// The running checksum of a partially read file.
@@ -91,17 +92,30 @@ impl DiskStore {
                 },
                 Err(_) => PinnedSegment {
                     name: segment.name(),
-                    open: Some(self.disk.open(&segment.name())?),
+                    open: Some(self.open_segment(segment)?),
                 },
             });
         }
         Ok(source)
     }
+
+    /// Prefers the pager's handle, which needs neither the file's name nor another file descriptor.
+    fn open_segment(&self, segment: &SegmentInfo) -> Result<Arc<dyn DiskFile>, StorageError> {
+        let paged = self.pager.as_ref().map(|pager| pager.newest.load_full());
+        match paged
+            .iter()
+            .flat_map(|set| &set.open)
+            .find(|open| open.info == *segment)
+        {
+            Some(open) => Ok(open.file.clone()),
+            None => Ok(self.disk.open(&segment.name())?.into()),
+        }
+    }
 }
 
 /// Lists the files that a manifest references.
 pub(super) fn list_files(manifest: &Manifest) -> Vec<SnapshotFile> {
-    let file = |segment: &super::segment::SegmentInfo| {
+    let file = |segment: &SegmentInfo| {
         let name = segment.name().rsplit('/').next().unwrap_or_default().to_owned();
         SnapshotFile {
             name,
@@ -151,10 +165,10 @@ impl SnapshotSource {
         let pin = &self.pins[file];
         let linked;
         let opened = match &pin.open {
-            Some(open) => open,
+            Some(open) => &**open,
             None => {
                 linked = self.disk.open(&pin.name)?;
-                &linked
+                &*linked
             }
         };
         opened.read_at(offset, &mut bytes)?;
@@ -163,7 +177,7 @@ impl SnapshotSource {
             return Ok(bytes.into());
         }
         // If the caller did not read the file in order from its beginning, read it once more here.
-        let checksum = summed.map_or_else(|| file_checksum(opened.as_ref(), wanted.bytes), Ok)?;
+        let checksum = summed.map_or_else(|| file_checksum(opened, wanted.bytes), Ok)?;
         if differs(checksum, wanted.checksum) {
             return Err(Damage::new(&pin.name, "file checksum mismatch").into());
         }

@@ -128,6 +128,14 @@ impl DiskStore {
         }
     }
 
+    /// Removes the files of an erased history at once, instead of a few with each trim.
+    pub(in crate::disk) fn remove_erased_history(&mut self, view: &View) {
+        if let Some(history) = &mut self.history {
+            history.adopt_series(view);
+            history.remove_leftovers(usize::MAX);
+        }
+    }
+
     /// Removes this member's retained history. Returns false if there was none.
     pub fn discard_retained_history(&mut self) -> bool {
         let Some(history) = &mut self.history else {
