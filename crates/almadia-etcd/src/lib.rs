@@ -63,4 +63,5 @@ pub mod internal {
     pub use crate::backend::api_backend::ApiBackend;
     pub use crate::backend::member_backend::MemberBackend;
     pub use crate::serve::ServeOptions;
+    pub use almadia_proto::internal::{ServerError, failure_cause};
 }

@@ -67,8 +67,8 @@ pub use start::MemberOptions;
 pub mod internal {
     pub use crate::access::leader_check::is_administrator;
     pub use crate::membership::change_client::{MembershipChange, change_membership};
-    pub use crate::overview::inspection::dial_cause;
     pub use crate::metrics::{MemberLoad, load};
+    pub use crate::overview::inspection::dial_cause;
     pub use crate::propose::propose;
     pub use crate::request_error::{RequestError, Shortage};
     pub use crate::settings::{ExpectedSetting, SettingChange, change_setting};

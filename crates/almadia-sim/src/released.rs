@@ -1,7 +1,8 @@
 //! Adapts the items of earlier releases to the current ones.
 
 use crate::clients::serve::{AcknowledgedCommand, api_service, serve_as};
-use crate::history::{Outcome, Request};
+use crate::faults::Applier;
+use crate::history::{Disturbance, Outcome, Request};
 use crate::world::calls::InFlightCalls;
 use crate::world::directory::{Directory, ServingMember};
 use almadia_etcd::ApiService;
@@ -9,6 +10,28 @@ use almadia_member::Member;
 use tokio::runtime::Handle;
 
 pub use crate::{rng as chance, speed as pace};
+
+/// A duration longer than any run.
+const FOR_EVER_US: u64 = 1 << 40;
+
+/// Maximum time for the cluster to recover from a fault.
+const DISTURBED_MS: u64 = 14_000;
+
+impl Applier {
+    /// Returns the period that each injected fault may have affected.
+    pub fn disturbances(&self) -> Vec<Disturbance> {
+        let each = self.began_ms.iter().map(|(at_ms, lasts_ms, kind)| Disturbance {
+            from_us: at_ms * 1000,
+            // A self-managed cluster may lack a majority until it is scaled up again.
+            until_us: match self.is_set {
+                true => FOR_EVER_US,
+                false => (at_ms + lasts_ms + DISTURBED_MS) * 1000,
+            },
+            what: (*kind).to_owned(),
+        });
+        each.collect()
+    }
+}
 
 /// A member that accepts requests.
 #[derive(Clone)]
@@ -63,8 +86,7 @@ mod tests {
     use almadia_member::Settings;
     use std::time::Duration;
 
-    #[test]
-    fn entry_serves_a_write() {
+    fn world() -> World {
         let config = WorldConfig {
             seed: 1,
             size: 1,
@@ -74,7 +96,23 @@ mod tests {
             settings: Settings::default(),
             late: Vec::new(),
         };
-        let mut world = World::new(&config, Trace::default());
+        World::new(&config, Trace::default())
+    }
+
+    #[test]
+    fn disturbance_outlasts_its_fault() {
+        let mut applier = super::Applier::new(&world(), Vec::new(), 1);
+        applier.began_ms.push((1_000, 2_000, "pause"));
+        let disturbance = &applier.disturbances()[0];
+        assert_eq!(
+            (disturbance.from_us, disturbance.until_us),
+            (1_000_000, 17_000_000)
+        );
+    }
+
+    #[test]
+    fn entry_serves_a_write() {
+        let mut world = world();
         (0..300).for_each(|_| drop(world.step()));
         let entry = world.directory.get(0).unwrap();
         let put = PutRequest {

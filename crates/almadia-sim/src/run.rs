@@ -410,12 +410,8 @@ impl SimulationRun {
             early_ppm: self.clock_error_ppm(),
             ..LeaseBounds::default()
         };
-        // Only timing guarantees are suspended during faults.
-        recorded.history.disturbances = self.applier.disturbances();
-        recorded
-            .history
-            .disturbances
-            .append(&mut self.stress.disturbances);
+        let leaps = self.applier.clock_leaps();
+        recorded.history.disturbances = self.observer.outages().iter().cloned().chain(leaps).collect();
         for finding in check_all(&recorded.history, bounds) {
             self.fail(Check::History(finding.promise), finding.what);
         }

@@ -48,6 +48,7 @@ impl WaiverTimes {
             // Volumes this small never count as working, so these runs have their own liveness checks instead.
             self.waived_ms.remove(&Waiver::NoMajority);
             self.waived_ms.remove(&Waiver::NoWorkingMajority);
+            self.waived_ms.remove(&Waiver::LateExpiry);
         }
         self.runs.insert(kind, 1);
         self

@@ -68,8 +68,8 @@ pub(super) struct TtlGuarantee {
 pub(super) struct LeaseHistory {
     promised: Vec<TtlGuarantee>,
     grants: usize,
-    /// Times at which clients gave up on renewals with an unknown outcome.
-    perhaps_renewed: Vec<Time>,
+    /// Times at which clients sent, and gave up on, renewals with an unknown outcome.
+    perhaps_renewed: Vec<(Time, Time)>,
     /// Time of the first revoke request, regardless of its outcome.
     revoking: Option<Time>,
     /// Time of the first acknowledged revocation.
@@ -151,7 +151,7 @@ fn note(call: &Call, lives: &mut BTreeMap<Lease, LeaseHistory>) {
                 Outcome::Done(_) | Outcome::Refused(Refusal::LeaseNotFound) => {
                     life.gone.push((returned_us, invoked_us));
                 }
-                Outcome::Unknown => life.perhaps_renewed.push(returned_us),
+                Outcome::Unknown => life.perhaps_renewed.push((invoked_us, returned_us)),
                 Outcome::Refused(_) => {}
             }
         }
@@ -281,15 +281,17 @@ fn never_late(
         let perhaps = life
             .perhaps_renewed
             .iter()
-            .filter(|gave_up| **gave_up <= *there_us);
+            .filter(|(sent_us, _)| sent_us <= there_us);
+        // A paused or isolated member may forward such a renewal even later, but only a live lease can be renewed.
+        let delayed_us = perhaps.clone().count() as Time * ttl_us;
         let renewed = answered
             .map(|promised| promised.returned_us)
-            .chain(perhaps.copied())
+            .chain(perhaps.map(|(_, gave_up_us)| *gave_up_us))
             .max();
         let Some(renewed_us) = renewed else {
             continue;
         };
-        let mut due_us = renewed_us + ttl_us + bounds.late_us;
+        let mut due_us = renewed_us + delayed_us + ttl_us + bounds.late_us;
         let met = disturbances
             .iter()
             .filter(|disturbance| disturbance.until_us >= renewed_us && disturbance.from_us <= *there_us);
@@ -297,7 +299,8 @@ fn never_late(
         for disturbance in met {
             // A leader change may extend the lease by half its TTL the first time and by a tenth afterwards. The TTL
             // does not run while there is no leader.
-            due_us += disturbance.until_us - disturbance.from_us + (ttl_us / 10).max(1_000_000);
+            due_us +=
+                disturbance.until_us - disturbance.from_us.max(renewed_us) + (ttl_us / 10).max(1_000_000);
             if is_first {
                 due_us += ttl_us / 2;
             }
@@ -429,6 +432,29 @@ mod tests {
         };
         check_disturbed(late, vec![killed.clone()], 0);
         check_disturbed(vec![grant(0, 1), left(60, 61, 0)], vec![killed], 1);
+    }
+
+    #[test]
+    fn outage_before_the_renewal_excuses_nothing() {
+        for (seen, expected) in [(119, 0), (120, 1)] {
+            let outage = Disturbance {
+                from_us: 0,
+                until_us: 101 * SECOND,
+                what: "election".into(),
+            };
+            check_disturbed(vec![grant(99, 100), left(seen, seen, 0)], vec![outage], expected);
+        }
+    }
+
+    #[test]
+    fn unanswered_renewal_may_arrive_while_the_lease_lives() {
+        for (gave_up, seen, expected) in [(16, 15, 0), (3, 20, 0), (3, 26, 1)] {
+            let unanswered = Call {
+                outcome: Outcome::Unknown,
+                ..keep(2, gave_up, 10)
+            };
+            check_calls(vec![grant(0, 1), unanswered, left(seen, seen, 0)], expected);
+        }
     }
 
     #[test]

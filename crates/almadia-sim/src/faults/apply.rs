@@ -3,6 +3,7 @@
 use super::operator::{MembershipJob, Operator, OperatorAction};
 use super::quorum::KnownMembers;
 use super::{Fault, ScheduledFault};
+use crate::checks::CLOCK_LEAP;
 use crate::history::Disturbance;
 use crate::rng::SeededRng;
 use crate::world::World;
@@ -13,12 +14,6 @@ use almadia_consensus::ClusterMember;
 use almadia_disk::{Disk, Failure, Fault as DiskFault, Operation, PowerLossMode};
 use almadia_member::bootstrap::InitialState;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A duration longer than any run.
-const FOR_EVER_US: u64 = 1 << 40;
-
-/// Maximum time for the cluster to recover from a fault.
-const DISTURBED_MS: u64 = 14_000;
 
 /// An action that ends a fault.
 #[derive(Clone, Debug)]
@@ -92,8 +87,8 @@ pub struct Applier {
     /// Number of members at the start of the run.
     size: usize,
     /// Start time, duration (for long faults only) and kind of each fault.
-    began_ms: Vec<(u64, u64, &'static str)>,
-    is_set: bool,
+    pub(crate) began_ms: Vec<(u64, u64, &'static str)>,
+    pub(crate) is_set: bool,
 }
 
 impl Applier {
@@ -146,18 +141,14 @@ impl Applier {
         self.began_ms.last().map(|(at_ms, ..)| *at_ms)
     }
 
-    /// Returns the periods in which timing guarantees were suspended.
-    pub fn disturbances(&self) -> Vec<Disturbance> {
-        let each = self.began_ms.iter().map(|(at_ms, lasts_ms, kind)| Disturbance {
+    /// Returns the clock jumps, around which a lease may expire early.
+    pub(crate) fn clock_leaps(&self) -> impl Iterator<Item = Disturbance> {
+        let leaps = self.began_ms.iter().filter(|(.., kind)| *kind == CLOCK_LEAP);
+        leaps.map(|(at_ms, ..)| Disturbance {
             from_us: at_ms * 1000,
-            // A self-managed cluster may lack a majority until it is scaled up again.
-            until_us: match self.is_set {
-                true => FOR_EVER_US,
-                false => (at_ms + lasts_ms + DISTURBED_MS) * 1000,
-            },
-            what: (*kind).to_owned(),
-        });
-        each.collect()
+            until_us: at_ms * 1000,
+            what: CLOCK_LEAP.to_owned(),
+        })
     }
 
     /// Applies the faults that are due now.

@@ -2,7 +2,6 @@
 
 use super::apply::leader_of;
 use crate::clients::Clients;
-use crate::history::Disturbance;
 use crate::rng::SeededRng;
 use crate::world::World;
 
@@ -27,17 +26,12 @@ pub(super) const EPISODES: &[&str] = &[
 /// outlasts the phase.
 const MARGIN_MS: u64 = 5_000;
 
-/// Time after an episode during which lease expiry may be delayed. It covers an election and client reconnects.
-const AFTERMATH_MS: u64 = 6_000;
-
 /// Schedules stress episodes, one at a time.
 pub(crate) struct StressScheduler {
     rng: SeededRng,
     until_ms: u64,
     ends_at_ms: u64,
     next_at_ms: u64,
-    /// The episodes that may delay the expiry of leases.
-    pub(crate) disturbances: Vec<Disturbance>,
 }
 
 impl StressScheduler {
@@ -47,7 +41,6 @@ impl StressScheduler {
             until_ms,
             ends_at_ms: u64::MAX,
             next_at_ms: MARGIN_MS,
-            disturbances: Vec::new(),
         }
     }
 
@@ -72,13 +65,6 @@ impl StressScheduler {
             .tell(now_ms, format!("STRESS {kind} at m{machine}, for {for_ms} ms"));
         self.ends_at_ms = self.until_ms.min(now_ms + for_ms);
         self.next_at_ms = self.ends_at_ms + self.rng.between(1_000, 8_000);
-        if for_ms > 0 {
-            self.disturbances.push(Disturbance {
-                from_us: now_ms * 1000,
-                until_us: (self.ends_at_ms + AFTERMATH_MS) * 1000,
-                what: kind.to_owned(),
-            });
-        }
         Some(kind)
     }
 

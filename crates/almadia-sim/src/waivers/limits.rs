@@ -17,7 +17,7 @@ macro_rules! waivers {
 
         impl Waiver {
             /// Returns the check and the name of the waiver.
-            pub(super) fn name(self) -> &'static str {
+            pub(crate) fn name(self) -> &'static str {
                 match self {
                     $(Self::$name => $text,)*
                 }
@@ -52,6 +52,7 @@ waivers! {
     QueuedBackups = "bounded: queued backups", [0.5, 0.5];
     FaultyClocks = "log time: faulty clocks", [90.0, 50.0];
     ClockJump = "leader lease: clock jump", [12.0, 6.0];
+    LateExpiry = "leases: late expiry", [85.0, 85.0];
     NotAPair = "failover: not a pair", [0.0, 25.0];
     PairNetworkFault = "failover: network fault", [0.0, 10.0];
     Unprotected = "failover: unprotected", [0.0, 25.0];

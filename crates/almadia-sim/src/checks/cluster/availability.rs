@@ -4,11 +4,13 @@
 //! running, is not paused or stopping, and has no disk or clock fault. Apart from partitions, network conditions must
 //! be normal, and the names of StatefulSet pods must resolve correctly.
 
-use crate::history::{Call, Outcome, Refusal, Request};
+use crate::history::{Call, Disturbance, Outcome, Refusal, Request};
 use crate::waivers::{Waiver, WaiverTimes};
 use crate::world::World;
 use crate::world::host::Host;
 use almadia_command::MemberId;
+use almadia_etcd::internal::{ServerError, failure_cause};
+use almadia_etcd::proto::almadia_v1::FailureCause;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Polling interval, which is shorter than any fault.
@@ -40,6 +42,8 @@ pub struct AvailabilityChecker {
     duties: Vec<RequiredInterval>,
     /// The samples, by machine and time, in which a member was leaving the cluster and could reject its own clients.
     leaving: BTreeSet<(usize, u64)>,
+    /// The periods in which no write was demanded.
+    pub(super) outages: Vec<Disturbance>,
     /// Longest time for which a healthy majority had no leader.
     pub leaderless_ms_max: u64,
 }
@@ -75,7 +79,7 @@ impl AvailabilityChecker {
         let majority = match sound_majority(world, voters, own) {
             Ok(majority) => majority,
             Err(waiver) => {
-                waivers.observe(Some(waiver), LOOK_MS);
+                self.observe(Some(waiver), now_ms, waivers);
                 self.leaderless_since_ms = None;
                 self.serve_no_more(|_| false, now_ms);
                 return Ok(());
@@ -101,7 +105,7 @@ impl AvailabilityChecker {
             (Some(_), None) => Some(Waiver::UnsoundLeader),
             (Some(_), Some(settled_ms)) => (now_ms < settled_ms).then_some(Waiver::CatchUp),
         };
-        waivers.observe(waiver, LOOK_MS);
+        self.observe(waiver, now_ms, waivers);
         if leader.is_some() {
             self.leaderless_since_ms = None;
             return Ok(());
@@ -116,6 +120,22 @@ impl AvailabilityChecker {
         Err(format!(
             "machines {machines:?} are a sound majority since {since_ms} ms, and nobody leads"
         ))
+    }
+
+    /// Records a sample. A revocation is a write, so a lease may expire late exactly when no write is demanded.
+    fn observe(&mut self, waiver: Option<Waiver>, now_ms: u64, waivers: &mut WaiverTimes) {
+        waivers.observe(waiver, LOOK_MS);
+        let Some(waiver) = waiver else { return };
+        waivers.waive(Waiver::LateExpiry, LOOK_MS);
+        let (from_us, until_us) = (now_ms.saturating_sub(LOOK_MS) * 1000, now_ms * 1000);
+        match self.outages.last_mut() {
+            Some(outage) if outage.until_us == from_us => outage.until_us = until_us,
+            _ => self.outages.push(Disturbance {
+                from_us,
+                until_us,
+                what: waiver.name().to_owned(),
+            }),
+        }
     }
 
     fn note_leaving(&mut self, world: &World, waivers: &mut WaiverTimes) {
@@ -246,7 +266,9 @@ fn has_failed(call: &Call) -> bool {
         && match &call.outcome {
             Outcome::Unknown => true,
             // A client sees only the message: a low priority and a full disk have the same status code.
-            Outcome::Refused(Refusal::Other(text)) => !text.contains("exceeded for prefix"),
+            Outcome::Refused(Refusal::Other(text)) => {
+                !ServerError::PrefixQuota.matches(text) && failure_cause(text) != FailureCause::RateLimited
+            }
             _ => false,
         }
 }

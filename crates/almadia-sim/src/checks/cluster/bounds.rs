@@ -103,16 +103,15 @@ impl ObservedUsage {
                 "a view has been outdated for {view_age:?} and is still held"
             ));
         }
-        let vitals = member.vitals();
-        let queued = vitals.queued + vitals.undecided + vitals.reads_queued;
-        if queued > QUEUED_MAX && vitals.status.is_leader {
-            return Err(format!("{queued} requests are queued"));
+        let (load, status) = (almadia_member::internal::load(member), member.status());
+        if load.pending_count > QUEUED_MAX && status.is_leader {
+            return Err(format!("{} requests are queued", load.pending_count));
         }
         // The name of each file begins with the number of its snapshot.
         let mut snapshots = host.disk.list("snap-out").unwrap_or_default();
         snapshots.dedup_by(|one, other| one.split('-').next() == other.split('-').next());
         // One for each peer, and two backups. More backups may be left from a slow disk, but not for long.
-        if snapshots.len() <= vitals.status.members.len() + 1 {
+        if snapshots.len() <= status.members.len() + 1 {
             self.few_snapshots_ms = self.sound_ms;
         } else if self.sound_ms > self.few_snapshots_ms + BACKUP_MS {
             return Err(format!("the files of {} snapshots are kept", snapshots.len()));
@@ -122,10 +121,10 @@ impl ObservedUsage {
         }
         self.log.push(LogSample {
             at_ms: world.now_ms(),
-            applied: vitals.progress.applied.0,
-            checkpoint: vitals.progress.checkpoint.0,
-            written_bytes: vitals.wal.bytes,
-            store_bytes: vitals.files.bytes,
+            applied: load.progress.applied.0,
+            checkpoint: load.progress.checkpoint.0,
+            written_bytes: load.written_bytes,
+            store_bytes: load.store_bytes,
         });
         // openraft's own index omits the purges that bypass it.
         let purged = host.wal().and_then(|wal| wal.purged());

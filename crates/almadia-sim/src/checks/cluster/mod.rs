@@ -422,6 +422,11 @@ impl Observer {
         acknowledged::check(recorded, &self.committed, &self.slots, &self.reference)
     }
 
+    /// Returns the periods in which no write was demanded.
+    pub(crate) fn outages(&self) -> &[crate::history::Disturbance] {
+        &self.availability.outages
+    }
+
     /// Returns the longest time for which a healthy majority had no leader.
     pub fn leaderless_ms_max(&self) -> u64 {
         self.availability.leaderless_ms_max

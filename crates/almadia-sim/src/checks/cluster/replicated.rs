@@ -24,10 +24,10 @@ impl ReplicationChecker {
         }
         let members = world.hosts.iter().filter_map(|host| host.member());
         for leader in members.filter(|member| member.standing().borrow().leading) {
-            let vitals = leader.vitals();
-            for (id, matching) in vitals.replicated {
+            let load = almadia_member::internal::load(&leader);
+            for (id, matching) in load.replicated {
                 let index = self.0.entry(id).or_default();
-                *index = matching.min(vitals.progress.committed).0.max(*index);
+                *index = matching.min(load.progress.committed).0.max(*index);
             }
         }
     }
