@@ -1,6 +1,6 @@
 //! Iterates over selected changes, alternating between scans and lists of positions.
 
-use crate::bounds::KeyBounds;
+use crate::bounds::{KeyBounds, UpperBound};
 use crate::index::ChangeKinds;
 use crate::outcome::Refusal;
 use crate::record::{Position, Record, end_of};
@@ -39,8 +39,8 @@ struct Candidates<'a> {
 }
 
 impl View {
-    /// Iterates over the selected changes from a position on, which must not be below the compacted revision. The
-    /// caller must stop at the first error.
+    /// Iterates over the selected changes from a position on, which must not be below the compacted revision. A
+    /// tombstone may lack its provenance. The caller must stop at the first error.
     pub(crate) fn selected_changes<'a>(
         &'a self,
         mut selection: ChangeSelection<'a>,
@@ -102,7 +102,18 @@ impl View {
         let end = list.interval.end.min(end_of(selection.last));
         let [first, past] =
             [from, end].map(|bound| list.positions.partition_point(|position| *position < bound));
-        let mut read = self.change_reader(selection.fills_cache);
+        let mut load = self.change_reader(selection.fills_cache);
+        // With its key, a tombstone or a resident version needs no block from disk.
+        let is_one_key = selection.bounds.end == UpperBound::Only;
+        let entry = is_one_key
+            .then(|| self.index.get(selection.bounds.start))
+            .flatten();
+        let mut read = move |(revision, sub): Position| {
+            let indexed =
+                entry.and_then(|entry| Some(entry.record(entry.before((revision, sub + 1)).next()?)));
+            let indexed = indexed.filter(|record| record.position() == (revision, sub) && !record.is_stub());
+            indexed.map_or_else(|| load((revision, sub)), Ok)
+        };
         Ok(Candidates {
             records: Box::new((first..past).map(move |at| read(list.positions[at]))),
             end,

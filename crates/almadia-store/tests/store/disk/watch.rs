@@ -12,11 +12,15 @@ use std::task::{Context, Poll, Waker};
 
 /// Returns the events that a new watcher of `prefix` gets until it is live.
 fn catch_up(store: &Store, prefix: &str, from: i64) -> Vec<Event> {
+    let watch = Watch::all(KeyRange::new(prefix.as_bytes(), &prefix_end(prefix.as_bytes())));
+    events_of(store, Watch { prev: true, ..watch }, from)
+}
+
+fn events_of(store: &Store, watch: Watch, from: i64) -> Vec<Event> {
     let (mut stream, mut all) = (store.watches().watches(), Vec::new());
     stream.add(Watch {
         from: Some(Revision(from)),
-        prev: true,
-        ..Watch::all(KeyRange::new(prefix.as_bytes(), &prefix_end(prefix.as_bytes())))
+        ..watch
     });
     while store.watches().live() == 0 {
         match stream.poll_next(&mut Context::from_waker(Waker::noop())) {
@@ -38,6 +42,17 @@ fn narrow_watchers_read_at_most_one_block_for_each_event() {
     }
     let blocks = paged.paging.blocks_read() - before;
     assert!((100..=200).contains(&blocks), "{blocks} blocks");
+}
+
+#[test]
+fn watcher_of_one_key_reads_no_block_for_an_evicted_deletion() {
+    let mut paged = PagedStore::filled(2000, 2000);
+    paged.store.enable_range_tombstones();
+    paged.apply(&delete_all());
+    let before = paged.paging.blocks_read();
+    let watch = Watch::all(KeyRange::new(b"/registry/pods/001000", b""));
+    assert_eq!(events_of(&paged.store, watch, 2002).len(), 1);
+    assert_eq!(paged.paging.blocks_read(), before);
 }
 
 /// The previous value is absent in the compacted revision, and exact in all later ones.
