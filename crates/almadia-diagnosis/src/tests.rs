@@ -469,4 +469,5 @@ fn member_without_files_must_be_saved_once_the_quorum_is_lost() {
     let advises_snapshot =
         |facts| format!("{:?}", findings(facts)).contains("snapshot save c.db --endpoints c:1");
     assert_eq!([&one, &all].map(advises_snapshot), [false, true]);
+    assert!(!format!("{:?}", findings(&all)).contains("start the missing"));
 }

@@ -34,7 +34,8 @@ impl fmt::Display for UnconfirmedSnapshot {
             write!(
                 f,
                 ". It has applied its log up to index {applied} of {last}. The remaining entries may also \
-                 have been acknowledged; --force-new-cluster preserves them, but a snapshot does not"
+                 have been acknowledged; if its files are intact, --force-new-cluster preserves them, but a snapshot \
+                 does not"
             )?;
         }
         Ok(())

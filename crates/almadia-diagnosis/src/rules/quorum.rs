@@ -26,10 +26,13 @@ pub(super) fn no_quorum(cluster: &ClusterState<'_>) -> Option<Finding> {
     let message = format!(
         "the cluster has no quorum, so writes fail: it needs {quorum} of {voter_count} voters, and {evidence}"
     );
-    Some(Finding::new(Problem, "no_quorum", message).advise(
+    let advice = if cluster.members().any(|member| member.has_lost_files()) {
+        "stop or restart no member before you have saved a snapshot from each; follow the manual's disaster recovery"
+    } else {
         "start the missing members with their data, or repair the network to them. Do not remove members or empty data \
-         directories; if the data of a majority is lost, follow the manual's disaster recovery",
-    ))
+         directories; if the data of a majority is lost, follow the manual's disaster recovery"
+    };
+    Some(Finding::new(Problem, "no_quorum", message).advise(advice))
 }
 
 pub(super) fn no_leader(cluster: &ClusterState<'_>) -> Option<Finding> {
