@@ -73,7 +73,7 @@ async fn long_apply_causes_no_election_or_lease_expiry() {
     let scan = Range {
         key: "k".into(),
         range_end: "l".into(),
-        count_only: true,
+        limit: 1,
         ..Range::default()
     };
     let success = vec![

@@ -236,12 +236,12 @@ fn care(shell: &mut CommandRunner) {
     );
     shell.tells(&["alarm", "list"], "/raised", &json!([]));
     shell.tells(&["alarm", "disarm"], "/cleared", &json!([]));
-    let defragmented = shell.json(&["defrag", "--cluster"]);
-    let answers = defragmented["members"].as_array().unwrap();
-    assert!(answers.len() == 3 && answers.iter().all(|member| member["error"].is_null()));
     let log = shell.json(&["log", "--from", "1", "--limit", "3"]);
     let indexes = [0, 1, 2].map(|at| log["entries"][at]["index"].as_u64());
     assert_eq!(indexes, [Some(1), Some(2), Some(3)], "{log}");
+    let defragmented = shell.json(&["defrag", "--cluster"]);
+    let answers = defragmented["members"].as_array().unwrap();
+    assert!(answers.len() == 3 && answers.iter().all(|member| member["error"].is_null()));
     for (words, done) in [
         (&["downgrade", "validate", "3.6"][..], None),
         (&["downgrade", "enable", "3.6"], Some("3.6.0")),
