@@ -7,6 +7,7 @@ use crate::record::{Position, Record, end_of};
 use crate::steps;
 use crate::view::View;
 use almadia_command::Revision;
+use almadia_command::planted::Mutant;
 use std::borrow::Cow;
 
 /// A scan gives way to the index once it has skipped this much, plus [`SKIPPED_PER_MATCH`] times what it has returned.
@@ -114,8 +115,9 @@ impl View {
             let indexed = indexed.filter(|record| record.position() == (revision, sub) && !record.is_stub());
             indexed.map_or_else(|| load((revision, sub)), Ok)
         };
+        let records = (first..past).map(move |at| read(list.positions[at]));
         Ok(Candidates {
-            records: Box::new((first..past).map(move |at| read(list.positions[at]))),
+            records: Box::new(records.filter(|it| it.is_ok() || !Mutant::DamagedBlockSkipped.is_planted())),
             end,
             credit: i64::MAX,
         })
