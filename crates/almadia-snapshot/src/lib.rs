@@ -8,6 +8,13 @@ pub mod etcd_directory;
 mod file;
 mod packing;
 mod reader;
+mod space;
 
 pub use file::{FileError, SnapshotFile, UnpackProgress, raise_open_files_limit, short_digest};
 pub use reader::SnapshotReader;
+
+/// Items that only Almadia's own crates use.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::space::{SpaceGuard, SpaceReserve, VolumeSpace, check_space};
+}
