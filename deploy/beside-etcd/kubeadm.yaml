@@ -35,6 +35,7 @@ spec:
             - follow
             - "/var/backups/etcd"
             - --keep-for=24h
+            - "--max-size=25GiB"
             - "--exclude=/registry/events/"
             - "--exclude=/registry/leases/"
             - "--exclude=/registry/masterleases/"
@@ -45,6 +46,7 @@ spec:
             - { name: ALMADIA_CERT, value: "/etc/kubernetes/pki/etcd/healthcheck-client.crt" }
             - { name: ALMADIA_KEY, value: "/etc/kubernetes/pki/etcd/healthcheck-client.key" }
             - { name: XDG_STATE_HOME, value: /tmp }
+            - { name: ALMADIA_MIN_FREE_SPACE, value: "16%" }
           workingDir: /tmp
           resources: {"limits":{"memory":"1Gi"},"requests":{"cpu":"50m","memory":"128Mi"}}
           terminationMessagePolicy: FallbackToLogsOnError

@@ -150,6 +150,8 @@ backup:
     enabled: false
     # -- How far back a restore must be possible
     keepFor: 7d
+    # -- Maximum size of the archive, for example `50GiB`, at which its oldest points are dropped; no limit if empty
+    maxSize: ""
     # -- Key prefixes that are not archived, for example `/registry/events/`
     exclude: []
     # -- Resources of its container; defaults to those of the backup Jobs

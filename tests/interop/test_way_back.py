@@ -4,16 +4,20 @@ ALMADIA_ETCD_BIN names etcd 3.6 or later, with etcdutl beside it.
 """
 
 import hashlib
+import json
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from lib.binary import require_binary
 from lib.client import encode
 from lib.member import ALMADIA, Member
-from lib.outcome import wait_for
+from lib.outcome import retryable, wait_for
 from lib.process import Process, run
 from tests.fixtures.commands import UNAVAILABLE, BackupJob, follow_command
+
+from .test_witness_stores import wait_for_state
 
 pytestmark = pytest.mark.retry_timeouts
 
@@ -158,3 +162,61 @@ def test_export_of_one_of_three_members(start_cluster, check_export):
     check_export(wanted, killed.data_dir, "--include-unconfirmed")
     shutil.rmtree(stopped.data_dir / "wal")
     refused(stopped, "WAL is missing")
+
+
+def test_export_of_a_majority_has_every_acknowledged_write(start_cluster, check_export):
+    cluster, (foreign,) = start_cluster(flags=FLAGS), start_cluster(1)
+    leader = cluster.leader()
+    lagging, follower = (member for member in cluster if member is not leader)
+    write(leader, "root")
+    leader.call("auth/enable")
+    leader.wait(PASSWORD)
+    lagging.kill()
+    write(leader, "only-on-two")
+    wanted = state(leader)
+    for member in leader, follower, foreign:
+        member.kill()
+        (member.data_dir / "wal/COMMITTED").unlink(missing_ok=True)
+    before = files(*(member.data_dir for member in cluster))
+    for majority in (lagging, follower), (follower, lagging), (lagging, leader, follower):
+        check_export(wanted, *(member.data_dir for member in majority))
+    assert files(*(member.data_dir for member in cluster)) == before
+    refused(follower, "same member", shutil.copytree(follower.data_dir, follower.root / "copy"))
+    refused(follower, "different clusters", foreign.data_dir)
+    refused(follower, "not a member's data directory", lagging.root)
+
+
+def test_export_of_a_majority_omits_a_divergent_tail(cluster, tmp_path):
+    deposed = cluster.leader()
+    others = [member for member in cluster if member is not deposed]
+    deposed.put("first")
+    for member in others:
+        member.kill()
+    with ThreadPoolExecutor(30) as pool:
+        assert not any(pool.map(lambda n: deposed.try_call("kv/put", 2, key=encode(f"lost{n}")), range(30)))
+    deposed.kill()
+    for member in others:
+        member.spawn()
+    others[0].wait()
+    revision = others[0].put("acknowledged")
+    for member in others:
+        member.kill()
+    export = ["backup", "restore", deposed.data_dir, "-o=json", "--etcd-snapshot"]
+    if json.loads(almadia(*export, tmp_path / "alone", "--include-unconfirmed"))["keys"] < 10:
+        retryable("the leader stepped down before its log had grown")
+    report = json.loads(almadia(*export, tmp_path / "both", others[1].data_dir))
+    assert (report["revision"], report["keys"]) == (revision, 2)
+
+
+def test_export_of_a_pair_has_the_writes_after_a_takeover(start_cluster, tmp_path):
+    (witness,) = start_cluster(1)
+    pair = start_cluster(2, flags=[f"--witness={witness.url.replace('http', 'etcd')}/site"])
+    wait_for_state(pair, "protected")
+    lost, survivor = pair.leader(), pair.follower()
+    lost.kill()
+    survivor.wait()
+    revision = survivor.put("alone")
+    survivor.kill()
+    export = ["backup", "restore", lost.data_dir, "--etcd-snapshot"]
+    almadia(*export, tmp_path / "stale", says="may have taken over")
+    almadia(*export, tmp_path / "both", survivor.data_dir, says=f"revision {revision} with 1 keys")

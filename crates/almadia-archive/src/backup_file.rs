@@ -2,11 +2,10 @@
 //!
 //! Downloaded, decrypted and unpacked copies are unnamed files in `TMPDIR`, so a killed command leaves none behind.
 
-use std::fs::File;
-
 use almadia_client::error::CommandError;
 use almadia_client::output::tell_line;
 use almadia_snapshot::SnapshotReader;
+use almadia_snapshot::internal::{is_stream, open_snapshot};
 
 use crate::archive::ReadError;
 use crate::cannot_use;
@@ -14,30 +13,28 @@ use crate::encryption::Identities;
 use crate::location::BackupLocation;
 
 impl BackupLocation {
-    /// Opens the backup with this name, or else the file that the location itself refers to. Returns `None` if there is
-    /// no such file.
+    /// Opens the backup with this name, or else the snapshot that the location itself refers to. Returns `None` if
+    /// there is none.
     pub async fn open_backup(
         &self,
         name: Option<&str>,
         identities: &Identities,
     ) -> Result<Option<SnapshotReader>, CommandError> {
         let scratch = std::env::temp_dir();
+        let chosen = match name {
+            Some(_) => None,
+            None => self.foreign_snapshot().await?,
+        };
+        let name = name.or(chosen.as_deref());
         let file = match (self, name) {
             (_, Some(name)) => self.open_file(name, &scratch).await?,
             (Self::Bucket(bucket), None) => bucket.download_unnamed(None, &scratch).await?,
-            (Self::Directory(path), None) if path.is_file() => {
-                Some(File::open(path).map_err(cannot_use(path))?)
-            }
             (Self::Directory(path), None)
-                if path.is_dir() || !path.try_exists().map_err(cannot_use(path))? =>
+                if path.is_dir() || !is_stream(path) && !path.try_exists().map_err(cannot_use(path))? =>
             {
                 None
             }
-            (Self::Directory(_), None) => {
-                return Err(CommandError::failed(format!(
-                    "{self}: not a regular file; save the snapshot to a file first"
-                )));
-            }
+            (Self::Directory(path), None) => Some(open_snapshot(path, &scratch).map_err(cannot_use(path))?),
         };
         let open = || {
             Ok(SnapshotReader::open(

@@ -1,5 +1,6 @@
 //! Uploads and downloads files in one S3 bucket folder, using bounded memory.
 
+mod http;
 pub(crate) mod settings;
 
 use std::cell::RefCell;
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use almadia_client::error::CommandError;
+use almadia_snapshot::internal::{SpaceGuard, check_space};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Setting, Checksum};
@@ -122,14 +124,15 @@ impl Bucket {
     /// Lists the names and sizes of the files that start with `prefix`. Filtering is server-side, because the S3
     /// library fails the whole listing if an unrelated key is not a valid path, such as `FOLDER//old.db`.
     pub(crate) async fn list(&self, prefix: &str) -> Result<BTreeMap<String, u64>, CommandError> {
-        let (prefix, mut files, mut page_token) = (self.key(prefix), BTreeMap::new(), None);
+        let prefix = format!("{}/{prefix}", self.folder);
+        let (prefix, mut files, mut page_token) = (prefix.trim_start_matches('/'), BTreeMap::new(), None);
         loop {
             let options = PaginatedListOptions {
                 delimiter: Some("/".into()),
                 page_token,
                 ..PaginatedListOptions::default()
             };
-            let page = self.store.list_paginated(Some(prefix.as_ref()), options).await;
+            let page = self.store.list_paginated(Some(prefix), options).await;
             let page = page.map_err(self.cannot("list"))?;
             let objects = page.result.objects.iter();
             files.extend(
@@ -255,6 +258,12 @@ impl Bucket {
         Ok(Some(file))
     }
 
+    /// Whether the path names an object, and not a folder.
+    pub(crate) async fn is_object(&self) -> Result<bool, CommandError> {
+        // Unlike that of HEAD, the response to GET has the reason for a failure.
+        Ok(self.folder.filename().is_some() && self.if_found(self.store.get(&self.folder).await)?.is_some())
+    }
+
     /// Reads a byte range of an object, or returns `None` if it does not exist.
     pub(crate) async fn read(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, CommandError> {
         self.if_found(self.store.get_range(&self.key(name), range).await)
@@ -262,7 +271,8 @@ impl Bucket {
 
     /// Streams an object into `file`. `path` is used in error messages.
     async fn copy(&self, object: GetResult, file: &mut File, path: &Path) -> Result<(), CommandError> {
-        let mut pieces = object.into_stream();
+        check_space(path, object.meta.size).map_err(cannot_use(path))?;
+        let (mut pieces, mut file) = (object.into_stream(), SpaceGuard::new(file, path));
         while let Some(piece) = pieces.try_next().await.map_err(self.cannot("read"))? {
             file.write_all(&piece).map_err(cannot_use(path))?;
         }

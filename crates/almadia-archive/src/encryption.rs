@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use age::stream::{StreamReader, StreamWriter};
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile};
 use almadia_client::error::CommandError;
+use almadia_client::internal::read_input;
+use almadia_snapshot::internal::SpaceGuard;
 use bytes::Bytes;
 
 use crate::archive::ReadError;
@@ -25,7 +27,7 @@ const PRIVATE_KEY_PREFIX: &str = "AGE-SECRET-KEY-";
 /// Maximum number of recipients, so that the age header fits into the first request for a chunk.
 const RECIPIENTS_MAX: usize = 50;
 
-/// Maximum number of bytes read from a key file. The rest is ignored.
+/// Maximum size of a key file. A larger one is rejected.
 const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 type Recipient = Box<dyn age::Recipient + Send + Sync>;
@@ -38,6 +40,7 @@ pub struct RecipientArguments {
     #[arg(long, value_name = "KEY")]
     pub recipient: Vec<String>,
     /// Encrypt to the age public keys in this file, one per line. May be repeated.
+    /// Use - for standard input.
     #[arg(long, value_name = "FILE")]
     pub recipients_file: Vec<PathBuf>,
 }
@@ -46,6 +49,7 @@ pub struct RecipientArguments {
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct IdentityArguments {
     /// Decrypt with the age private keys in this file, as written by age-keygen. May be repeated.
+    /// Use - for standard input.
     #[arg(long, value_name = "FILE")]
     pub identity: Vec<PathBuf>,
     /// The files are read once, because one may be a pipe.
@@ -248,7 +252,7 @@ impl Identities {
         }
         let mut plain = self.decrypt(BufReader::new(file))?;
         let mut copy = tempfile::tempfile_in(scratch).map_err(cannot_use(scratch))?;
-        match io::copy(&mut plain, &mut copy).and_then(|_| copy.rewind()) {
+        match io::copy(&mut plain, &mut SpaceGuard::new(&copy, scratch)).and_then(|_| copy.rewind()) {
             Ok(()) => Ok(copy),
             Err(error)
                 if matches!(
@@ -278,7 +282,11 @@ impl Identities {
             .create_new(true)
             .mode(0o600)
             .open(&copy);
-        io::copy(&mut plain, &mut out.map_err(cannot_use(&copy))?).map_err(|error| match error.kind() {
+        io::copy(
+            &mut plain,
+            &mut SpaceGuard::new(out.map_err(cannot_use(&copy))?, scratch),
+        )
+        .map_err(|error| match error.kind() {
             io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
                 CommandError::failed(format!("{name} is damaged: {error}"))
             }
@@ -332,10 +340,7 @@ fn read_keys(path: &Path) -> Result<String, CommandError> {
             "a private key was given in place of a file name; save the key to a file, and specify its path",
         ));
     }
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(KEY_FILE_BYTES_MAX).read_to_end(&mut bytes))
-        .map_err(cannot_use(path))?;
+    let bytes = read_input(path, KEY_FILE_BYTES_MAX).map_err(cannot_use(path))?;
     let text = String::from_utf8_lossy(&bytes);
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
     Ok(Vec::from_iter(lines.filter(|line| !line.starts_with('#'))).join("\n"))

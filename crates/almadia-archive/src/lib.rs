@@ -17,6 +17,12 @@ use almadia_client::error::CommandError;
 pub use bucket::settings::for_bucket as s3_settings;
 pub use bucket::{DeleteOutcome, reason as s3_error_reason};
 
+/// Items for Almadia's own crates, without a compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::archive::retention::oldest_objects;
+}
+
 /// Converts an I/O error on `path` to a command error.
 pub fn cannot_use(path: &Path) -> impl Fn(std::io::Error) -> CommandError {
     move |error| CommandError::failed(format!("cannot access {}: {error}", path.display()))

@@ -8,11 +8,14 @@ use std::time::Duration;
 use std::{fmt, fs, io};
 
 use almadia_client::error::CommandError;
+use almadia_client::internal::choose_snapshot;
 use almadia_client::output::tell_line;
+use almadia_snapshot::internal::{copy_snapshot, is_stream, snapshots_in};
 use bytes::Bytes;
 use chrono::{NaiveDateTime, Utc};
 use tempfile::NamedTempFile;
 
+use crate::archive::Catalog;
 use crate::bucket::{Bucket, DeleteOutcome};
 use crate::encryption::SUFFIX;
 use crate::{cannot_use, sync_directory};
@@ -182,10 +185,18 @@ impl BackupLocation {
     /// needed.
     pub async fn fetch(&self, scratch: &Path) -> Result<PathBuf, CommandError> {
         let newest = self.list().await?.into_keys().next_back();
-        if let Some(name) = &newest {
-            tell_line(&format!("almadia: the newest backup is {self}/{name}"));
-        }
+        let newest =
+            match newest.inspect(|name| tell_line(&format!("almadia: the newest backup is {self}/{name}"))) {
+                None => self.foreign_snapshot().await?,
+                newest => newest,
+            };
         let file = match self {
+            Self::Directory(path) if is_stream(path) => {
+                let copy = NamedTempFile::with_prefix_in("input-", scratch).and_then(|copy| Ok(copy.keep()?));
+                let (copy, name) = copy.map_err(cannot_use(scratch))?;
+                copy_snapshot(path, copy, scratch).map_err(cannot_use(path))?;
+                Some(name)
+            }
             Self::Directory(path) => {
                 Some(newest.map_or(path.clone(), |name| path.join(name))).filter(|file| file.is_file())
             }
@@ -193,10 +204,33 @@ impl BackupLocation {
         };
         file.ok_or_else(|| {
             CommandError::failed(format!(
-                "no backup found at {self}; for a snapshot that 'almadia backup create' did not write, specify \
-                 its full path"
+                "no backup found at {self}; specify a snapshot, a folder of snapshots, or a backup location"
             ))
         })
+    }
+
+    /// Chooses among the snapshots that another program has stored. Returns `None` if the location is not a folder.
+    pub(crate) async fn foreign_snapshot(&self) -> Result<Option<String>, CommandError> {
+        let names = match self {
+            Self::Directory(path) if path.is_dir() => snapshots_in(path).map_err(cannot_use(path))?,
+            Self::Bucket(bucket) if !bucket.is_object().await? => {
+                let files = bucket.list("").await?.into_iter();
+                files
+                    .filter_map(|(name, bytes)| (bytes > 0).then_some(name))
+                    .collect()
+            }
+            _ => return Ok(None),
+        };
+        // Its snapshots lack the latest changes.
+        if !Catalog::of(names.iter().map(|name| (name.clone(), 0)))
+            .snapshots
+            .is_empty()
+        {
+            return Err(CommandError::failed(format!(
+                "{self} is the inside of an archive; specify the folder above it, or one of its .db files"
+            )));
+        }
+        choose_snapshot(&self.to_string(), names)
     }
 }
 

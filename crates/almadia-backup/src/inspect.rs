@@ -8,6 +8,7 @@ use almadia_archive::point::format_time;
 use almadia_client::error::CommandError;
 use almadia_client::output::{Report, size, table, tell_line};
 use almadia_client::snapshot::status;
+use almadia_snapshot::internal::is_stream;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -83,8 +84,9 @@ pub(crate) async fn verify(
 
 async fn verify_backup(place: &BackupLocation, identity: &IdentityArguments) -> Result<Report, CommandError> {
     let identities = identity.load()?;
-    // Only a download and a decrypted copy need a temporary directory.
-    let needs_scratch = matches!(place, BackupLocation::Bucket(_)) || !identities.is_empty();
+    // Only a download, a stream and a decrypted copy need a temporary directory.
+    let needs_scratch =
+        !matches!(place, BackupLocation::Directory(path) if !is_stream(path)) || !identities.is_empty();
     let scratch = needs_scratch.then(TempDir::new).transpose();
     let scratch = scratch.map_err(cannot_use(&std::env::temp_dir()))?;
     let scratch = scratch.as_ref().map_or(".".as_ref(), TempDir::path);

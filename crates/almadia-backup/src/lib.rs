@@ -20,6 +20,7 @@ use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
 use almadia_client::global::GlobalOptions;
+use almadia_client::internal::named_path;
 use almadia_client::interrupt::Interrupt;
 use almadia_client::login::{Login, LoginArguments};
 use almadia_client::output::{Report, tell_line};
@@ -46,7 +47,8 @@ Examples:
   almadia backup restore s3://backups/almadia --data-dir new.almadia
   almadia backup restore s3://backups/almadia --data-dir new.almadia --to-time 2026-03-01T09:30:00Z
   almadia backup restore s3://backups/almadia --etcd-snapshot for-etcdutl.db
-  almadia backup restore /var/lib/almadia --etcd-snapshot for-etcdutl.db")]
+  almadia backup restore /var/lib/almadia --etcd-snapshot for-etcdutl.db
+  almadia backup restore copies/a copies/b --etcd-snapshot for-etcdutl.db")]
 pub struct BackupArguments {
     #[command(subcommand)]
     command: Command,
@@ -60,7 +62,7 @@ enum Command {
     /// Save a snapshot as a new backup, then delete the oldest backups beyond --keep.
     Create {
         /// Directory or s3://BUCKET/FOLDER to store the backup in. Use a separate location for each cluster.
-        #[arg(value_name = "LOCATION")]
+        #[arg(value_name = "LOCATION", value_parser = named_path())]
         place: PathBuf,
         /// Number of backups to keep [default: all].
         #[arg(long, value_name = "COUNT")]
@@ -75,12 +77,12 @@ enum Command {
     /// List the backups in a location and the restorable intervals of its archive, oldest first.
     List {
         /// Directory or s3://BUCKET/FOLDER that contains the backups.
-        #[arg(value_name = "LOCATION")]
+        #[arg(value_name = "LOCATION", value_parser = named_path())]
         place: PathBuf,
     },
     /// Verify that a backup or an archive is complete and can be restored.
     Verify {
-        /// Backup file, or a backup location to verify its newest backup and its whole archive.
+        /// Backup file, - for standard input, or a backup location to verify its newest backup and its whole archive.
         #[arg(value_name = "LOCATION")]
         place: PathBuf,
         /// Report the result to a member, which exposes it in its metrics.

@@ -3,6 +3,7 @@
 //! It contacts no cluster and does not track issued certificates, because larger deployments have their own CA.
 
 use crate::error::{CommandError, EXIT_OK};
+use crate::file_argument::named_path;
 use crate::global::Output;
 use crate::output::Report;
 use almadia_net::tls::certificate::{CertificateInfo, read_chain};
@@ -62,7 +63,7 @@ Examples:
 #[derive(Clone, Debug, clap::Args)]
 pub struct DirectoryArguments {
     /// Directory that contains ca.crt and ca.key; new files are written there.
-    #[arg(long, value_name = "DIR", default_value = ".")]
+    #[arg(long, value_name = "DIR", default_value = ".", value_parser = named_path())]
     pub dir: PathBuf,
     /// Overwrite existing files.
     #[arg(long)]
@@ -133,7 +134,7 @@ pub struct RevokeArguments {
     /// Validity period of the CRL, in days.
     #[arg(long, value_name = "DAYS", default_value_t = 365)]
     pub days: u32,
-    /// All revoked certificates of this CA. The new CRL replaces the previous one.
+    /// All revoked certificates of this CA. The new CRL replaces the previous one. Use - for standard input.
     #[arg(value_name = "CERTIFICATE")]
     pub certificates: Vec<PathBuf>,
 }
@@ -141,7 +142,7 @@ pub struct RevokeArguments {
 /// The certificates to show.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ShowArguments {
-    /// PEM files that contain the certificates.
+    /// PEM files that contain the certificates, or - for standard input.
     #[arg(value_name = "CERTIFICATE", required = true)]
     pub certificates: Vec<PathBuf>,
 }
@@ -283,7 +284,8 @@ fn save_pair(
 }
 
 fn read(path: &Path) -> Result<Vec<CertificateInfo>, CommandError> {
-    read_chain(path).map_err(|reason| CommandError::failed(format!("{}: {reason}", path.display())))
+    read_chain(if path == "-" { "/dev/stdin".as_ref() } else { path })
+        .map_err(|reason| CommandError::failed(format!("{}: {reason}", path.display())))
 }
 
 fn show(paths: &[PathBuf]) -> Result<Report, CommandError> {

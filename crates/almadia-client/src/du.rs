@@ -41,9 +41,11 @@ pub struct DuArguments {
     pub limit: u32,
     /// Read this snapshot file of Almadia or etcd, or the newest backup in this directory or s3://BUCKET/FOLDER,
     /// instead of a running cluster.
+    /// Use - for standard input.
     #[arg(long, value_name = "LOCATION")]
     pub from: Option<PathBuf>,
     /// Decrypt the snapshot with the age private keys in this file. May be repeated.
+    /// Use - for standard input.
     #[arg(long, value_name = "FILE", requires = "from")]
     pub identity: Vec<PathBuf>,
 }

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 pub use crate::dialect::is_called_etcdutl;
 use crate::error::CommandError;
+use crate::file_argument::named_path;
 use crate::global::Output;
 use crate::output::{Report, tell};
 use crate::snapshot::{hashkv, restore, status};
@@ -20,7 +21,7 @@ pub enum EtcdutlCommand {
     Snapshot(FileCommand),
     /// Show the hash of the key-value history in a snapshot file.
     Hashkv {
-        /// Path of the snapshot file.
+        /// Snapshot file, folder of snapshots, or - for standard input.
         file: PathBuf,
         /// Hash the history up to this revision [default: the latest].
         #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true, value_parser = clap::value_parser!(i64).range(0..))]
@@ -29,7 +30,7 @@ pub enum EtcdutlCommand {
     /// Do nothing (accepted for compatibility): a running member releases disk space automatically.
     Defrag {
         /// Data directory of the member.
-        #[arg(long, value_name = "DIR")]
+        #[arg(long, value_name = "DIR", value_parser = named_path())]
         data_dir: PathBuf,
     },
     /// Not supported: Almadia data directories have no etcd storage version.

@@ -30,6 +30,7 @@ pub mod etcdctl;
 pub mod etcdutl;
 pub mod fan_out;
 pub mod fault;
+mod file_argument;
 pub mod follow;
 pub mod foreground;
 pub mod get;

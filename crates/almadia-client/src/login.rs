@@ -134,7 +134,7 @@ impl Login {
             // With --password a colon is part of the name, as in etcdctl.
             (Some(password), _) => (given, password.clone()),
             (None, Some((user, password))) => (user, password.to_owned()),
-            (None, None) => match std::env::var_os(PASSWORD_FILE) {
+            (None, None) => match std::env::var_os(PASSWORD_FILE).filter(|path| !path.is_empty()) {
                 Some(path) => (given, read_password(path.as_ref())?),
                 None => (given, ask(given)?),
             },

@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::file_argument::named_path;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::request_op::Request;
 use almadia_proto::etcdserverpb::{
@@ -70,13 +71,13 @@ pub struct MakeMirrorArguments {
     #[arg(long, default_value_t = 128, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     pub max_txn_ops: u32,
     /// CA bundle for verifying the destination cluster.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = named_path())]
     pub dest_cacert: Option<PathBuf>,
     /// Client certificate for the destination cluster.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = named_path())]
     pub dest_cert: Option<PathBuf>,
     /// Private key of --dest-cert.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = named_path())]
     pub dest_key: Option<PathBuf>,
     /// Use plain HTTP for destination endpoints without a scheme.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = crate::parse::boolean)]

@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use almadia_net::tls::{ClientFiles, Connector, Trust};
 
 use super::error::CommandError;
+use super::file_argument::named_path;
 
 /// The flags.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -20,7 +21,8 @@ pub struct TlsArguments {
         global = true,
         env = "ALMADIA_CACERT",
         value_name = "FILE",
-        help_heading = "Client options"
+        help_heading = "Client options",
+        value_parser = named_path()
     )]
     pub cacert: Option<PathBuf>,
     /// Client certificate for TLS authentication (PEM).
@@ -30,7 +32,8 @@ pub struct TlsArguments {
         global = true,
         env = "ALMADIA_CERT",
         value_name = "FILE",
-        help_heading = "Client options"
+        help_heading = "Client options",
+        value_parser = named_path()
     )]
     pub cert: Option<PathBuf>,
     /// Private key of --cert (PEM).
@@ -40,7 +43,8 @@ pub struct TlsArguments {
         global = true,
         env = "ALMADIA_KEY",
         value_name = "FILE",
-        help_heading = "Client options"
+        help_heading = "Client options",
+        value_parser = named_path()
     )]
     pub key: Option<PathBuf>,
     /// Skip verification of the members' certificates. This is insecure: it allows man-in-the-middle attacks.

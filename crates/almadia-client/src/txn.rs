@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::response_op::Response;
 use almadia_proto::etcdserverpb::{ResponseOp, TxnRequest, TxnResponse};
+use almadia_snapshot::internal::open_input;
 use serde_json::{Value, json};
 
 use super::cluster::{Cluster, RetryPolicy};
@@ -34,7 +35,7 @@ Examples:
   END
   almadia txn --file change.txn")]
 pub struct TxnArguments {
-    /// Read the transaction from this file instead of standard input.
+    /// Read the transaction from this file [default: - for standard input].
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
     /// Prompt for each part. The third blank line ends the input.
@@ -78,7 +79,8 @@ pub async fn run(arguments: &TxnArguments, cluster: &Cluster) -> Result<Report, 
 
 fn script(arguments: &TxnArguments) -> Result<String, CommandError> {
     if let Some(file) = &arguments.file {
-        return std::fs::read_to_string(file)
+        return open_input(file)
+            .and_then(std::io::read_to_string)
             .map_err(|error| CommandError::usage(format!("cannot read {}: {error}", file.display())));
     }
     let is_asked = arguments.interactive || std::io::stdin().is_terminal();

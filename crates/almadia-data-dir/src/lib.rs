@@ -243,3 +243,9 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskEr
     let name = path.display().to_string();
     move |cause| DiskError { action, name, cause }
 }
+
+/// Items for Almadia's own crates, without a compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::stopped::copied_bytes;
+}

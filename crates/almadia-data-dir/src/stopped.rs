@@ -33,6 +33,21 @@ pub fn copy_stopped(root: &Path, wal_dir: Option<&Path>, to: &Path) -> Result<()
     copy_files(&wal_root.join(WAL), &to.join(WAL), |_| true)
 }
 
+/// Returns the size of the segments and the WAL that [`copy_stopped`] would copy. Errors are left for it to report.
+pub fn copied_bytes(root: &Path, wal_dir: Option<&Path>) -> u64 {
+    let wal = locate_wal(root, wal_dir).map(|wal_root| wal_root.join(WAL));
+    let entries = wal
+        .into_iter()
+        .chain([root.join("seg")])
+        .flat_map(fs::read_dir)
+        .flatten()
+        .flatten();
+    entries
+        .flat_map(|entry| entry.path().metadata())
+        .map(|file| file.len())
+        .sum()
+}
+
 /// Takes a shared lock, which also works on a read-only volume. A copied directory may have no lock file.
 fn lock_for_reading(root: &Path) -> Result<Option<File>, DiskError> {
     let path = root.join(LOCK);

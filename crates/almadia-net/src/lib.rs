@@ -9,4 +9,6 @@ pub mod url;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::tls::connector::{TlsFailure, connect_tls};
+    pub use crate::tls::web::{WebTrust, certificate_failure, web_client_config};
+    pub use tokio_rustls::rustls::ClientConfig;
 }

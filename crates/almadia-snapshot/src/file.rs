@@ -14,6 +14,7 @@ use almadia_store::{PagingBudget, Store};
 use aws_lc_rs::digest::{Context, SHA256, digest};
 
 use crate::etcd::{EtcdSnapshot, FileStatus, ReadError, is_bbolt};
+use crate::input::open_snapshot;
 use crate::packing::unpacked;
 
 /// The length of the SHA-256 at the end.
@@ -102,16 +103,13 @@ impl SnapshotFile {
             path: path.to_owned(),
             cause,
         };
-        let kind = path.metadata().map_err(cannot)?.file_type();
-        if kind.is_dir() {
+        if path.is_dir() {
             return Err(unusable(
                 &"is a directory; specify a snapshot file, or member/snap/db of a stopped etcd",
             ));
-        } else if !kind.is_file() {
-            return Err(unusable(&"not a regular file; save the snapshot to a file first"));
         }
         let (temporary, beside) = (std::env::temp_dir(), path.with_file_name("."));
-        let file = File::open(path).map_err(cannot)?;
+        let file = open_snapshot(path, scratch).map_err(cannot)?;
         let file = unpacked(file, &[scratch, &temporary, &beside]).map_err(|why| unusable(&why))?;
         let FileShape {
             bytes,

@@ -6,6 +6,7 @@
 pub mod etcd;
 pub mod etcd_directory;
 mod file;
+mod input;
 mod packing;
 mod reader;
 mod space;
@@ -16,5 +17,8 @@ pub use reader::SnapshotReader;
 /// Items that only Almadia's own crates use.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::space::{SpaceGuard, SpaceReserve, VolumeSpace, check_space};
+    pub use crate::input::{
+        copy_snapshot, is_stream, newest_snapshot, open_input, open_snapshot, snapshots_in,
+    };
+    pub use crate::space::{GuardedDisk, SpaceGuard, SpaceReserve, VolumeSpace, check_space};
 }

@@ -1,10 +1,10 @@
-//! Recognizes compressed and archived snapshots, and unpacks gzip, zip and zstd.
+//! Recognizes compressed and archived snapshots, and unpacks gzip, zlib, zip and zstd.
 //!
 //! The unpacked copy is an anonymous temporary file, so it is removed even if the process crashes.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use almadia_metrics::format_size;
 use almadia_store::disk::is_archive;
@@ -13,6 +13,7 @@ use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
 use crate::etcd::is_bbolt;
+use crate::space::{SpaceGuard, check_space};
 
 /// Maximum unpacked size: twice etcd's recommended database limit. Larger snapshots must be unpacked manually.
 const UNPACKED_BYTES_MAX: u64 = 16 << 30;
@@ -42,6 +43,7 @@ const OTHERS: [(usize, &[u8], &str, &str); 11] = [
 #[derive(Clone, Copy, Debug)]
 enum ContainerFormat {
     Gzip,
+    Zlib,
     Zip,
     Zstd,
 }
@@ -50,6 +52,14 @@ impl ContainerFormat {
     fn of(beginning: &[u8]) -> Option<Self> {
         match beginning {
             [0x1f, 0x8b, ..] => Some(Self::Gzip),
+            // RFC 1950: the method deflate, no dictionary, and a header that is a multiple of 31.
+            &[method, flags, ..]
+                if method & 0x8f == 8
+                    && flags & 0x20 == 0
+                    && u16::from_be_bytes([method, flags]).is_multiple_of(31) =>
+            {
+                Some(Self::Zlib)
+            }
             [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..] => Some(Self::Zip),
             // pzstd begins with a skippable frame.
             [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Some(Self::Zstd),
@@ -60,6 +70,7 @@ impl ContainerFormat {
     fn name(self) -> &'static str {
         match self {
             Self::Gzip => "gzip",
+            Self::Zlib => "zlib",
             Self::Zip => "zip",
             Self::Zstd => "zstd",
         }
@@ -82,18 +93,40 @@ fn unpacked_within(mut file: File, scratch: &[&Path], bytes_max: u64) -> Result<
         let mut copy = ScratchFile::create(scratch, bytes_max)?;
         match packing {
             ContainerFormat::Gzip => copy.fill(flate2::read::MultiGzDecoder::new(file)),
+            ContainerFormat::Zlib => copy.fill(flate2::read::ZlibDecoder::new(file)),
             ContainerFormat::Zip => unzip(file, &mut copy),
             ContainerFormat::Zstd => copy.fill(ZstdReader::new(BufReader::new(file))),
-        }?;
+        }
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::StorageFull => io::Error::other(format!("{}: {error}", copy.directory.display())),
+            _ => error,
+        })?;
         Ok(copy.file)
     };
     unpack().map_err(|error: io::Error| format!("cannot unpack the {} file: {error}", packing.name()))
 }
 
-fn beginning(content: impl Read) -> io::Result<Vec<u8>> {
+pub(crate) fn beginning(content: impl Read) -> io::Result<Vec<u8>> {
     let mut beginning = Vec::new();
     content.take(BEGINNING_BYTES).read_to_end(&mut beginning)?;
     Ok(beginning)
+}
+
+/// Whether a file is a snapshot, or has a format that may contain one.
+pub(crate) fn may_be_snapshot(beginning: &[u8]) -> bool {
+    check_is_snapshot(beginning).is_ok()
+        || ContainerFormat::of(beginning).is_some()
+        || other_format(beginning).is_some()
+}
+
+/// Returns the description of a format in [`OTHERS`], and the command that unpacks it.
+fn other_format(beginning: &[u8]) -> Option<(&'static str, &'static str)> {
+    OTHERS.iter().find_map(|&(at, signature, what, command)| {
+        beginning
+            .get(at..)?
+            .starts_with(signature)
+            .then_some((what, command))
+    })
 }
 
 /// Checks that a file is a snapshot. Otherwise, the error names its actual format.
@@ -101,14 +134,8 @@ fn check_is_snapshot(beginning: &[u8]) -> Result<(), String> {
     if is_bbolt(beginning) || is_archive(beginning) {
         return Ok(());
     }
-    let has = |at: usize, signature| {
-        beginning
-            .get(at..)
-            .is_some_and(|bytes| bytes.starts_with(signature))
-    };
-    let other = OTHERS.iter().find(|(at, signature, ..)| has(*at, signature));
-    Err(match (other, ContainerFormat::of(beginning)) {
-        (Some((.., what, command)), _) => format!("the file is {what}; unpack it first with '{command}'"),
+    Err(match (other_format(beginning), ContainerFormat::of(beginning)) {
+        (Some((what, command)), _) => format!("the file is {what}; unpack it first with '{command}'"),
         (_, Some(packing)) => format!(
             "it is another {} file; unpack the outer file first",
             packing.name()
@@ -127,8 +154,7 @@ fn check_is_snapshot(beginning: &[u8]) -> Result<(), String> {
 struct ScratchFile {
     file: File,
     bytes_max: u64,
-    /// The error message for a snapshot that exceeds the size limit.
-    too_large: String,
+    directory: PathBuf,
 }
 
 impl ScratchFile {
@@ -139,29 +165,19 @@ impl ScratchFile {
                 "no writable directory for the unpacked copy; set TMPDIR to a writable directory",
             )
         })?;
-        // A member on the same volume must not run out of space, and a restore needs as much again.
-        let volume = rustix::fs::fstatvfs(&file)
-            .ok()
-            .filter(|volume| volume.f_blocks > 0);
-        let half_free = volume.map(|volume| volume.f_bavail.saturating_mul(volume.f_frsize) / 2);
-        let (bytes_max, limit) = match half_free.filter(|half| *half < bytes_max) {
-            Some(half) => (half, format!("half of the free space in {}", directory.display())),
-            None => (bytes_max, "the limit for a compressed snapshot".to_owned()),
-        };
-        let shown = format_size(bytes_max.cast_signed());
         Ok(Self {
             file,
             bytes_max,
-            too_large: format!(
-                "the unpacked snapshot is larger than {shown}, {limit}; unpack it manually on a volume with \
-                 enough free space"
-            ),
+            directory: directory.to_path_buf(),
         })
     }
 
     fn check_fits(&self, bytes: u64) -> io::Result<()> {
         if bytes > self.bytes_max {
-            return Err(io::Error::other(self.too_large.clone()));
+            return Err(io::Error::other(format!(
+                "the unpacked snapshot is larger than {}, the limit for a compressed snapshot; unpack it manually",
+                format_size(self.bytes_max.cast_signed())
+            )));
         }
         Ok(())
     }
@@ -170,7 +186,7 @@ impl ScratchFile {
     fn fill(&mut self, mut content: impl Read) -> io::Result<()> {
         let beginning = beginning(&mut content)?;
         check_is_snapshot(&beginning).map_err(|why| io::Error::other(format!("invalid content: {why}")))?;
-        let mut writer = io::BufWriter::with_capacity(1 << 20, &self.file);
+        let mut writer = io::BufWriter::with_capacity(1 << 20, SpaceGuard::new(&self.file, &self.directory));
         let bytes = io::copy(
             &mut beginning.chain(content).take(self.bytes_max + 1),
             &mut writer,
@@ -225,6 +241,7 @@ fn unzip(file: File, copy: &mut ScratchFile) -> io::Result<()> {
         )));
     };
     copy.check_fits(place.uncompressed_size_hint())?;
+    check_space(&copy.directory, place.uncompressed_size_hint())?;
     copy.fill(open(place, method)?)
 }
 
@@ -308,6 +325,12 @@ mod tests {
         encoder.finish().unwrap()
     }
 
+    fn zlib(bytes: &[u8]) -> Vec<u8> {
+        let mut encoder = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::fast());
+        encoder.write_all(bytes).unwrap();
+        encoder.finish().unwrap()
+    }
+
     fn zstd(bytes: &[u8]) -> Vec<u8> {
         compress_to_vec(bytes, CompressionLevel::Fastest)
     }
@@ -332,8 +355,13 @@ mod tests {
         archive.finish().unwrap()
     }
 
-    fn packed() -> [Vec<u8>; 3] {
-        [gzip(&snapshot()), zstd(&snapshot()), zip(&[&snapshot()])]
+    fn packed() -> [Vec<u8>; 4] {
+        [
+            zlib(&snapshot()),
+            gzip(&snapshot()),
+            zstd(&snapshot()),
+            zip(&[&snapshot()]),
+        ]
     }
 
     fn unpack(bytes: &[u8], bytes_max: u64) -> Result<Vec<u8>, String> {
@@ -351,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn gzip_zip_and_zstd_are_unpacked_up_to_the_limit() {
+    fn gzip_zlib_zip_and_zstd_are_unpacked_up_to_the_limit() {
         let snapshot = snapshot();
         let (front, back) = snapshot.split_at(700);
         let in_parts = [
@@ -390,7 +418,7 @@ mod tests {
     proptest! {
         /// A truncated or modified file is either rejected or yields the same snapshot.
         #[test]
-        fn corruption_is_detected(format in 0..3_usize, at: prop::sample::Index, change in 1..=255_u8, is_cut: bool) {
+        fn corruption_is_detected(format in 0..4_usize, at: prop::sample::Index, change in 1..=255_u8, is_cut: bool) {
             let mut bytes = packed()[format].clone();
             let at = at.index(bytes.len());
             if is_cut {

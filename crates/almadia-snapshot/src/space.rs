@@ -2,11 +2,15 @@
 //!
 //! The volume may also hold an etcd, which exits when it cannot allocate its next WAL file.
 
+mod disk;
+
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use almadia_metrics::format_size;
+
+pub use self::disk::GuardedDisk;
 
 /// The free space that always remains, except on a very small volume: four of etcd's WAL files.
 const RESERVE_BYTES_MIN: u64 = 256 << 20;
@@ -38,6 +42,7 @@ pub struct VolumeSpace {
 }
 
 /// A writer that fails with [`io::ErrorKind::StorageFull`] instead of writing into the reserve of a volume.
+#[derive(Debug)]
 pub struct SpaceGuard<W> {
     out: W,
     path: PathBuf,

@@ -4,6 +4,7 @@ use crate::etcd::EtcdBackend;
 use crate::s3::S3Backend;
 use crate::url::{WitnessUrl, authority_of};
 use crate::worker;
+use almadia_client::internal::named_path;
 use almadia_witness::WitnessStore;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,17 +14,18 @@ use std::sync::Arc;
 #[non_exhaustive]
 pub struct WitnessCredentials {
     /// Connect to an etcd:// witness with TLS, and verify it with this CA bundle (PEM).
-    #[arg(long, env = "ALMADIA_WITNESS_CACERT", value_name = "FILE")]
+    #[arg(long, env = "ALMADIA_WITNESS_CACERT", value_name = "FILE", value_parser = named_path())]
     pub witness_cacert: Option<PathBuf>,
     /// Client certificate for an etcd:// witness (PEM).
-    #[arg(long, env = "ALMADIA_WITNESS_CERT", value_name = "FILE")]
+    #[arg(long, env = "ALMADIA_WITNESS_CERT", value_name = "FILE", value_parser = named_path())]
     pub witness_cert: Option<PathBuf>,
     /// Private key of --witness-cert (PEM).
     #[arg(
         long,
         env = "ALMADIA_WITNESS_KEY",
         hide_env_values = true,
-        value_name = "FILE"
+        value_name = "FILE",
+        value_parser = named_path()
     )]
     pub witness_key: Option<PathBuf>,
     /// User name for an etcd:// witness.
@@ -39,7 +41,8 @@ pub struct WitnessCredentials {
         long,
         env = "ALMADIA_WITNESS_PASSWORD_FILE",
         hide_env_values = true,
-        value_name = "FILE"
+        value_name = "FILE",
+        value_parser = named_path()
     )]
     pub witness_password_file: Option<PathBuf>,
 }

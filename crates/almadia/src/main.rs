@@ -2,6 +2,8 @@
 //!
 //! It only parses the command line and dispatches to the library crates.
 
+#[cfg(test)]
+mod argument_tests;
 mod command_groups;
 #[cfg(test)]
 mod command_reference;
@@ -15,6 +17,7 @@ use std::process::ExitCode;
 use almadia::{completions, renew_secrets, server, usage};
 use almadia_cli::internal as commands;
 use almadia_client::command_line::{self, Dialect};
+use almadia_client::internal::{SpaceArguments, named_path};
 use almadia_client::{cert, error, etcdutl, global, login};
 use almadia_testbed::demo;
 use almadia_witness_stores::command as witness;
@@ -60,6 +63,8 @@ struct AlmadiaCli {
         hide_env_values = true
     )]
     auth_jwt_token: Option<String>,
+    #[command(flatten)]
+    space: SpaceArguments,
     #[command(subcommand)]
     command: Command,
 }
@@ -72,6 +77,8 @@ struct AlmadiaCli {
 struct EtcdutlCli {
     #[command(flatten)]
     global: global::GlobalOptions,
+    #[command(flatten)]
+    space: SpaceArguments,
     #[command(subcommand)]
     command: etcdutl::EtcdutlCommand,
 }
@@ -119,7 +126,10 @@ Examples:
     Completions(completions::CompletionsArguments),
     /// Write the man pages to a directory (used for packaging).
     #[command(hide = true)]
-    ManPages { directory: std::path::PathBuf },
+    ManPages {
+        #[arg(value_parser = named_path())]
+        directory: std::path::PathBuf,
+    },
     /// Issue and renew certificates in Kubernetes Secrets (used by the Helm chart).
     #[command(hide = true)]
     RenewSecrets(renew_secrets::Arguments),
@@ -157,12 +167,14 @@ fn parse<P: Parser>(command: clap::Command, mut arguments: Vec<OsString>) -> Res
 }
 
 fn run_etcdutl(program: &EtcdutlCli) -> Result<u8, error::CommandError> {
+    program.space.apply();
     let output = program.global.print_as()?;
     let report = etcdutl::run(&program.command, output)?;
     report.print(output).map(|()| report.exit_code)
 }
 
 fn run(program: AlmadiaCli) -> ExitCode {
+    program.space.apply();
     let token = program.auth_jwt_token.as_deref();
     let log_in = || match token.filter(|token| !token.is_empty()) {
         Some(token) => login::Login::with_token(token).map(Some),

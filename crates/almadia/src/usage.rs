@@ -78,9 +78,15 @@ pub fn flowing(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|argument| {
         // The client flags are global, but do not apply to the server.
         let is_hidden = is_server || argument.is_hide_set();
-        with_variable(argument, is_deaf, |name| std::env::var_os(name)).hide(is_hidden)
+        argument.hide(is_hidden)
     });
-    with_truth(in_flow(command), &words)
+    with_truth(in_flow(with_variables(command, is_deaf)), &words)
+}
+
+fn with_variables(command: clap::Command, is_deaf: bool) -> clap::Command {
+    command
+        .mut_args(|argument| with_variable(argument, is_deaf, |name| std::env::var_os(name)))
+        .mut_subcommands(|command| with_variables(command, is_deaf))
 }
 
 /// Returns true if the arguments consist only of command names and a required subcommand is missing.

@@ -17,8 +17,13 @@ etcd:
 
 # With a directory, each control plane node keeps its own archive. With s3://BUCKET/FOLDER, one pod writes the archive.
 to: /var/backups/etcd
-# Every point of this period stays restorable.
+# Every point of this period stays restorable, as long as it fits within the next two limits.
 keepFor: 24h
+# Maximum size of the archive; allow for three times etcd's database. Empty for no limit.
+maxSize: 25GiB
+# Free space that the archive and the commands of `kubectl exec` leave on the node: a size, or a percentage. By default
+# the kubelet evicts pods below 15%. Empty selects a reserve that yields on a nearly full volume.
+minFreeSpace: 16%
 # Prefixes whose changes are not archived. A restore leaves these keys out.
 exclude: [/registry/events/, /registry/leases/, /registry/masterleases/]
 # age public keys to encrypt the archive to.

@@ -258,6 +258,23 @@ groups:
           summary: "The continuous backup has a new gap."
           description: Changes were compacted before they were archived, so an interval cannot be restored. Run `almadia backup list` to see it.
           runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiacontinuousbackupgap
+      - alert: AlmadiaContinuousBackupFull
+        expr: max by (job, namespace, service) (almadia_backup_follow_full{job!=""}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The continuous backup has no space for new changes or snapshots."
+          description: The archive has reached `--max-size`, or its volume is low on space. Free space or raise the limit before the history is compacted.
+          runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiacontinuousbackupfull
+      - alert: AlmadiaContinuousBackupShortened
+        expr: sum by (job, namespace, service) (almadia_backup_follow_shortened_total{job!=""} - (almadia_backup_follow_shortened_total{job!=""} offset 6h or almadia_backup_follow_shortened_total{job!=""} * 0)) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The continuous backup has dropped its oldest points for lack of space."
+          description: The archive reaches back less far than `--keep-for`. Give it more space, or shorten that period.
+          runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiacontinuousbackupshortened
       - alert: AlmadiaCertificateExpiring
         expr: (min by (job, namespace, instance, purpose) (almadia_certificate_expiry_timestamp_seconds{job=~".*almadia.*"}) - time()) < 14 * 86400
         for: 1h

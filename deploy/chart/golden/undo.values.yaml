@@ -5,7 +5,7 @@ backup:
   maxRate: 20MiB
   drillSchedule: "@weekly"
   drillIdentitySecret: age
-  continuous: { enabled: true, exclude: [/registry/events/] }
+  continuous: { enabled: true, maxSize: 50GiB, exclude: [/registry/events/] }
 restore: { from: s3://backups/almadia, toTime: "2026-03-01T09:30:00Z", identitySecret: age }
 monitoring: { serviceMonitor: { enabled: true } }
 maxClusterVersion: 3

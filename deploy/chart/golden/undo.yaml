@@ -261,6 +261,7 @@ spec:
           - s3://backups/almadia
           - --keep-for=7d
           - --metrics-address=[::]:2381
+          - --max-size=50GiB
           - --exclude=/registry/events/
           - --recipient=age1example
           - --max-rate=20MiB

@@ -6,6 +6,7 @@
 {{- $port := int .Values.containerPorts.metrics -}}
 {{- /* `--reuse-values` from an earlier chart has no default for keepFor. */ -}}
 {{- $args := list "backup" "follow" (default "/backups" $backup.to) (printf "--keep-for=%s" (default "7d" $backup.continuous.keepFor)) (printf "--metrics-address=[::]:%d" $port) -}}
+{{- with $backup.continuous.maxSize }}{{ $args = append $args (printf "--max-size=%s" .) }}{{ end -}}
 {{- /* Kubernetes expands $(NAME) in arguments, and $$ is a literal $. */ -}}
 {{- range $backup.continuous.exclude }}{{ $args = append $args (printf "--exclude=%s" (replace "$" "$$" .)) }}{{ end -}}
 {{- $_ = set $pod.container "args" (concat $args (include "almadia.backupArgs" . | fromYamlArray)) -}}

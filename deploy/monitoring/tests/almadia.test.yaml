@@ -499,6 +499,26 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="AlmadiaContinuousBackupGap", alertstate="firing", job="backup", severity="warning"}', value: 1 }
       - { expr: 'ALERTS{alertname="AlmadiaContinuousBackupGap"}', eval_time: 100m, exp_samples: [] }
+  - name: a continuous backup drops its oldest points, pauses, and resumes
+    interval: 1m
+    input_series:
+      - series: almadia_backup_follow_shortened_total{job="backup", instance="a"}
+        values: "0x4 1x380"
+      - series: almadia_backup_follow_full{job="backup", instance="a"}
+        values: "0x9 1x9 0x9"
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="AlmadiaContinuousBackupShortened"}', eval_time: 4m, exp_samples: [] }
+      - expr: ALERTS{alertname="AlmadiaContinuousBackupShortened", alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="AlmadiaContinuousBackupShortened", alertstate="firing", job="backup", severity="warning"}', value: 1 }
+      - { expr: 'ALERTS{alertname="AlmadiaContinuousBackupShortened"}', eval_time: 370m, exp_samples: [] }
+      - { expr: 'ALERTS{alertname="AlmadiaContinuousBackupFull"}', eval_time: 9m, exp_samples: [] }
+      - expr: ALERTS{alertname="AlmadiaContinuousBackupFull", alertstate="firing"}
+        eval_time: 12m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="AlmadiaContinuousBackupFull", alertstate="firing", job="backup", severity="warning"}', value: 1 }
+      - { expr: 'ALERTS{alertname="AlmadiaContinuousBackupFull"}', eval_time: 22m, exp_samples: [] }
   - name: one prefix nears its key limit, one is frozen on purpose, and the reserve is used for a while
     interval: 1m
     input_series:

@@ -46,7 +46,7 @@ const SERVER: &[Row] = &[
 #[rustfmt::skip]
 const TOOLS: &[Row] = &[
     ("client", "command disk metrics pacing store identity data-dir net proto diagnosis snapshot"),
-    ("archive", "command disk store proto snapshot client"),
+    ("archive", "command disk store net proto snapshot client"),
     ("undo", "store proto snapshot client kube archive"),
     ("backup", "command disk metrics pacing wal store identity data-dir proto snapshot client archive undo"),
     ("witness-stores", "command witness data-dir net proto client archive"),

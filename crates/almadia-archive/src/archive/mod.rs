@@ -13,7 +13,7 @@ mod name;
 mod object;
 mod replay;
 mod resolve;
-mod retention;
+pub(crate) mod retention;
 mod snapshot;
 #[cfg(test)]
 mod tests;

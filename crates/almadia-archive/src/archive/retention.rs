@@ -1,5 +1,7 @@
 //! Decides which objects of an archive have expired.
 
+use std::collections::BTreeMap;
+
 use super::catalog::Catalog;
 use super::name::{Chunk, Snapshot, Timeline};
 
@@ -55,4 +57,42 @@ pub fn expired(catalog: &Catalog, newest: &Chunk, keep_ms: u64) -> Vec<String> {
         }
     }
     names
+}
+
+/// Returns what expires under the longest retention that frees `bytes`, or nothing if no retention does.
+///
+/// The newest restorable point up to the timeline `own` always remains, and so do all timelines after that point.
+pub fn oldest_objects(catalog: &Catalog, own: Timeline, bytes: u64) -> Vec<String> {
+    let is_ancestor = |one: &Timeline| *one <= own && one.is_related(own.cluster_id, own.lineage);
+    let heads = Vec::from_iter(
+        catalog
+            .timelines()
+            .into_iter()
+            .filter(is_ancestor)
+            .filter_map(|one| catalog.head(one)),
+    );
+    // The snapshots of a timeline with a missing chunk are newer than that point, and remain too.
+    let Some(newest) = heads
+        .iter()
+        .rfind(|head| catalog.base(head.timeline, head.end.position).is_some())
+    else {
+        return Vec::new();
+    };
+    let mut older = catalog.clone();
+    older.snapshots.retain(|one| one.timeline <= newest.timeline);
+    older.chunks.retain(|one| one.timeline <= newest.timeline);
+    let mut sizes = BTreeMap::from_iter(older.chunks.iter().map(|one| (one.name(), one.bytes)));
+    sizes.extend(older.snapshots.iter().map(|one| (one.name(), one.bytes)));
+    // Objects expire only when a snapshot or the end of a timeline becomes old.
+    let times = older.snapshots.iter().map(|one| (one.clock_ms, one.mark.time_ms));
+    let times = times.chain(heads.iter().map(|head| (head.clock_ms, head.end.time_ms)));
+    let mut periods = Vec::from_iter(times.map(|(clock_ms, time_ms)| {
+        let age_ms = newest.end.time_ms.checked_sub(time_ms).unwrap_or(u64::MAX);
+        age_ms.min(newest.clock_ms.saturating_sub(clock_ms))
+    }));
+    periods.sort_unstable();
+    let names = |keep_ms: &u64| expired(&older, newest, *keep_ms);
+    let count = periods
+        .partition_point(|keep_ms| names(keep_ms).iter().map(|name| sizes[name]).sum::<u64>() >= bytes);
+    periods[..count].last().map(names).unwrap_or_default()
 }

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use almadia_client::error::CommandError;
+use almadia_client::parse;
+use object_store::ClientOptions;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
-use object_store::{Certificate, ClientOptions};
 use reqwest::Url;
+
+use super::http::S3Connector;
 
 /// Timeout for uploading a part, and between two chunks of a download.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
-
-/// The values that the library parses as true.
-const TRUE_VALUES: [&str; 5] = ["1", "true", "on", "yes", "y"];
 
 /// The settings of each authentication method. Without any, the library would spend minutes requesting an EC2 role.
 const LOGINS: [&[Setting]; 5] = [
@@ -29,8 +29,8 @@ const LOGINS: [&[Setting]; 5] = [
 pub fn for_bucket(name: &str) -> Result<AmazonS3Builder, CommandError> {
     let settings = from_environment()?.with_bucket_name(name);
     let value = |setting| settings.get_config_value(&setting);
-    let is_virtual = value(Setting::VirtualHostedStyleRequest)
-        .is_some_and(|value| TRUE_VALUES.contains(&value.to_ascii_lowercase().as_str()));
+    let is_virtual =
+        value(Setting::VirtualHostedStyleRequest).is_some_and(|value| parse::boolean(&value) == Ok(true));
     let endpoint = value(Setting::S3Endpoint).or_else(|| value(Setting::Endpoint));
     let Some(endpoint) = endpoint.filter(|_| is_virtual) else {
         return Ok(settings);
@@ -62,14 +62,10 @@ fn virtual_endpoint(endpoint: &str, bucket: &str) -> Option<String> {
 }
 
 fn from_environment() -> Result<AmazonS3Builder, CommandError> {
-    let mut client = ClientOptions::new()
+    let client = ClientOptions::new()
         .with_allow_http(true)
         .with_timeout_disabled()
         .with_read_timeout(SILENCE_MAX);
-    // Without any root the client cannot be built, even for http://. Our image and some hosts have no CA bundle.
-    for root in webpki_root_certs::TLS_SERVER_ROOT_CERTS {
-        client = client.with_root_certificate(Certificate::from_der(root).map_err(CommandError::failed)?);
-    }
     // Every store has DELETE; Google Cloud Storage and others lack the bulk request.
     let mut settings = AmazonS3Builder::new()
         .with_client_options(client)
@@ -96,7 +92,8 @@ fn from_environment() -> Result<AmazonS3Builder, CommandError> {
             "no S3 credentials found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
         ));
     }
-    Ok(settings)
+    let connector = S3Connector::new(&settings)?;
+    Ok(settings.with_http_connector(connector))
 }
 
 /// Rejects values that are invalid in a request, on which the library would panic.

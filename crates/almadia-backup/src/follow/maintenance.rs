@@ -10,7 +10,7 @@ use almadia_archive::DeleteOutcome;
 use almadia_archive::archive::{Catalog, Chunk, Snapshot, expired};
 use almadia_client::error::CommandError;
 use almadia_pacing::Backoff;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::monitor::MonitoredOperation;
 use super::{FollowJob, RETRY_PAUSE, TimelineProgress, snapshot};
@@ -51,7 +51,7 @@ pub(super) async fn run(job: &FollowJob<'_>, progress: &TimelineProgress) -> Inf
             job.monitor.note_failure(MonitoredOperation::Store, &error);
         }
         if *progress.is_restorable.borrow() {
-            sleep(interval).await;
+            let _ = timeout(interval, job.space.grown.notified()).await;
         } else {
             sleep(upkeep.snapshot_backoff.delay().min(interval)).await;
         }
@@ -64,7 +64,7 @@ pub(super) async fn run(job: &FollowJob<'_>, progress: &TimelineProgress) -> Inf
 /// Immediately deletes the chunks that are covered by other chunks.
 pub(super) async fn delete_covered(job: &FollowJob<'_>) -> Result<(), CommandError> {
     let covered = Catalog::load(&job.folder).await?.covered();
-    delete(job, covered.iter().map(Chunk::name)).await
+    delete(job, covered.iter().map(Chunk::name)).await.map(drop)
 }
 
 impl ArchiveMaintenance<'_> {
@@ -72,23 +72,23 @@ impl ArchiveMaintenance<'_> {
         let job = self.job;
         // Before the listing, which therefore has it.
         let head = *self.progress.stored.borrow();
-        let catalog = Catalog::load(&job.folder).await?;
+        let catalog = job.list().await?;
         self.progress.listed_clock_ms.set(catalog.clock_ms());
         let first = catalog.snapshots_of(head.timeline).first().copied();
         self.progress.first_snapshot.update(|known| known.or(first));
         let base = catalog.base(head.timeline, head.end.position);
         self.note_base(base);
         let exact = base.filter(|base| base.mark.position.sequence >= self.progress.dropped_sequence.get());
-        if is_snapshot_due(&catalog, &head, exact, job.snapshot_interval_ms)
-            && self.next_snapshot_at <= Instant::now()
-        {
+        if !is_snapshot_due(job, &catalog, &head, exact) {
+            job.monitor.note_full(MonitoredOperation::Snapshot, false);
+        } else if self.next_snapshot_at <= Instant::now() && !job.monitor.is_full(MonitoredOperation::Store) {
             self.take_snapshot().await;
         }
         let expired = job.keep_ms.map(|keep_ms| expired(&catalog, &head, keep_ms));
         let before = std::mem::replace(&mut self.covered, BTreeSet::from_iter(catalog.covered()));
         let outcome = delete(job, expired.into_iter().flatten()).await;
         match outcome.and(delete(job, before.intersection(&self.covered).map(Chunk::name)).await) {
-            Ok(()) => job.monitor.note_success(MonitoredOperation::Prune),
+            Ok(_) => job.monitor.note_success(MonitoredOperation::Prune),
             Err(error) => job.monitor.note_failure(MonitoredOperation::Prune, &error),
         }
         Ok(())
@@ -106,7 +106,10 @@ impl ArchiveMaintenance<'_> {
                 self.job
                     .monitor
                     .note_failure(MonitoredOperation::Snapshot, &error);
-                self.next_snapshot_at = Instant::now() + self.snapshot_backoff.advance();
+                // A snapshot that did not fit was not requested.
+                if !self.job.monitor.is_full(MonitoredOperation::Snapshot) {
+                    self.next_snapshot_at = Instant::now() + self.snapshot_backoff.advance();
+                }
             }
         }
     }
@@ -131,23 +134,40 @@ impl ArchiveMaintenance<'_> {
     }
 }
 
-fn is_snapshot_due(catalog: &Catalog, head: &Chunk, base: Option<Snapshot>, interval_ms: u64) -> bool {
+fn is_snapshot_due(job: &FollowJob<'_>, catalog: &Catalog, head: &Chunk, base: Option<Snapshot>) -> bool {
     // Another job may be ahead of this one.
     let Some(newest) = base.and(catalog.snapshots_of(head.timeline).last()) else {
         return true;
     };
     let chain = catalog.chain(head.timeline, newest.mark);
-    head.clock_ms.saturating_sub(newest.clock_ms) >= interval_ms
-        || chain.iter().map(|chunk| chunk.bytes).sum::<u64>() > newest.bytes.max(CHAIN_BYTES_MIN)
+    let mut chain_bytes_max = newest.bytes.max(CHAIN_BYTES_MIN);
+    if job.keep_ms.is_some() {
+        // Chunks can be dropped only after the next snapshot, so that one is taken while it still fits. The lower bound
+        // keeps the downloads in proportion to the changes.
+        let spare_bytes = job.space.capacity_bytes().saturating_sub(2 * newest.bytes);
+        chain_bytes_max = chain_bytes_max.min((spare_bytes / 4).max(newest.bytes / 4));
+    }
+    // The first chunk may consist mostly of changes that the snapshot has.
+    let later = chain
+        .iter()
+        .filter(|chunk| chunk.start.position >= newest.mark.position);
+    head.clock_ms.saturating_sub(newest.clock_ms) >= job.snapshot_interval_ms
+        || later.map(|chunk| chunk.bytes).sum::<u64>() > chain_bytes_max
 }
 
-/// Deletes objects in order, stopping at the first that cannot be deleted so that chains stay intact.
-async fn delete(job: &FollowJob<'_>, names: impl Iterator<Item = String>) -> Result<(), CommandError> {
+/// Deletes objects in order, stopping at the first that cannot be deleted so that chains stay intact. Returns the
+/// number of deleted objects.
+pub(super) async fn delete(
+    job: &FollowJob<'_>,
+    names: impl Iterator<Item = String>,
+) -> Result<usize, CommandError> {
+    let mut count = 0;
     for name in names.take(DELETIONS_MAX) {
         if let DeleteOutcome::Locked(why) = job.folder.delete(&name).await? {
             tracing::debug!(name, why, "an old object is locked");
             break;
         }
+        count += 1;
     }
-    Ok(())
+    Ok(count)
 }

@@ -11,6 +11,7 @@ mod maintenance;
 mod monitor;
 mod snapshot;
 mod source;
+mod space;
 mod timeline;
 mod writer;
 
@@ -26,6 +27,7 @@ use almadia_archive::location::BackupLocation;
 use almadia_archive::point::{RequestedPoint, format_time, parse_time};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
+use almadia_client::internal::named_path;
 use almadia_client::interrupt::Interrupt;
 use almadia_client::output::Report;
 use bytes::Bytes;
@@ -36,6 +38,7 @@ use tokio::time::{sleep, timeout};
 use self::feed::ChangeFeed;
 use self::monitor::JobMonitor;
 use self::source::HistorySource;
+use self::space::ArchiveSpace;
 use self::timeline::EndedTimeline;
 use self::writer::ChunkWriter;
 use crate::download::DownloadArguments;
@@ -66,11 +69,15 @@ Examples:
   almadia backup follow /var/backups/almadia --exclude /registry/events/ --recipients-file public-keys.txt")]
 pub(crate) struct FollowArguments {
     /// Directory or s3://BUCKET/FOLDER to store the archive in. Use a separate location for each cluster.
-    #[arg(value_name = "LOCATION")]
+    #[arg(value_name = "LOCATION", value_parser = named_path())]
     place: PathBuf,
     /// Keep every point of this period restorable, such as 36h or 7d, and delete older objects [default: keep all].
     #[arg(long, value_name = "TIME", value_parser = period_ms)]
     keep_for: Option<u64>,
+    /// Maximum size of the archive, such as 20GiB; allow for three snapshots. At this size, or when its volume runs
+    /// low, the job drops the oldest points if --keep-for is set, and otherwise pauses [default: only the volume].
+    #[arg(long, value_name = "SIZE", value_parser = size_limit)]
+    max_size: Option<u64>,
     /// Take a snapshot at least this often [default: 6h, or a quarter of --keep-for if that is shorter].
     #[arg(long, value_name = "TIME", value_parser = period_ms)]
     snapshot_every: Option<u64>,
@@ -102,6 +109,7 @@ struct FollowJob<'a> {
     excluded: Vec<Bytes>,
     keep_ms: Option<u64>,
     snapshot_interval_ms: u64,
+    space: ArchiveSpace,
     is_forced: bool,
     monitor: JobMonitor,
 }
@@ -168,6 +176,7 @@ impl<'a> FollowJob<'a> {
                 .snapshot_every
                 .unwrap_or(usual_ms)
                 .max(SNAPSHOT_INTERVAL_MIN_MS),
+            space: ArchiveSpace::new(arguments.max_size),
             is_forced: arguments.force,
             monitor: JobMonitor::new(),
         };
@@ -240,6 +249,13 @@ fn period_ms(text: &str) -> Result<u64, &'static str> {
     match parse_time("", text) {
         Ok(RequestedPoint::Age(period_ms)) if period_ms > 0 => Ok(period_ms),
         _ => Err("expected a duration above zero, such as 90m, 36h or 7d"),
+    }
+}
+
+fn size_limit(text: &str) -> Result<u64, &'static str> {
+    match almadia_client::parse::size(text)? {
+        bytes if bytes < 1 << 20 => Err("expected at least 1MiB"),
+        bytes => Ok(bytes),
     }
 }
 

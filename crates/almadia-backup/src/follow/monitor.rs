@@ -53,6 +53,10 @@ metrics! {
         last_snapshot: Gauge => "almadia_backup_follow_last_snapshot_timestamp_seconds",
             "The cluster time of the newest snapshot in the archive; 0 if there is none.";
         stored_bytes: Counter => "almadia_backup_follow_stored_bytes_total", "Bytes of stored chunks and snapshots.";
+        size_bytes: Gauge => "almadia_backup_follow_size_bytes", "The size of the archive at its last listing.";
+        full: Gauge => "almadia_backup_follow_full", "1 while changes or a snapshot wait for space, and otherwise 0.";
+        shortened: Counter => "almadia_backup_follow_shortened_total",
+            "Times that the oldest points were dropped for lack of space, before --keep-for had passed.";
         errors: Family<Counter> = Family::new(&["operation"], Counter::default).showing(&OPERATIONS.map(|(label, _)| label))
             => "almadia_backup_follow_errors_total", "Failed attempts, which the job repeats.";
     }
@@ -67,6 +71,8 @@ pub(super) struct JobMonitor {
     lag: Cell<(Duration, Instant)>,
     /// The time of the last log message for each failing operation.
     logged_at: [Cell<Option<Instant>>; 4],
+    /// Whether each operation is waiting for space.
+    is_full: [Cell<bool>; 4],
 }
 
 impl JobMonitor {
@@ -77,6 +83,7 @@ impl JobMonitor {
             cluster_time: Cell::new(start),
             lag: Cell::new(start),
             logged_at: Default::default(),
+            is_full: Default::default(),
         }
     }
 
@@ -104,6 +111,24 @@ impl JobMonitor {
 
     pub(super) fn note_stored(&self, bytes: u64) {
         self.metrics.stored_bytes.inc_by(bytes);
+    }
+
+    pub(super) fn note_size(&self, bytes: u64) {
+        self.metrics.size_bytes.set(bytes);
+    }
+
+    pub(super) fn note_shortened(&self) {
+        self.metrics.shortened.inc();
+        tracing::warn!("dropped the oldest points of the archive for lack of space");
+    }
+
+    pub(super) fn note_full(&self, operation: MonitoredOperation, is_full: bool) {
+        self.is_full[operation as usize].set(is_full);
+        self.metrics.full.set(self.is_full.iter().any(Cell::get).into());
+    }
+
+    pub(super) fn is_full(&self, operation: MonitoredOperation) -> bool {
+        self.is_full[operation as usize].get()
     }
 
     pub(super) fn note_dropped_event(&self) {

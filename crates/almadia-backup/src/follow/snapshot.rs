@@ -2,19 +2,26 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use almadia_archive::archive::{Snapshot, TimedPosition, TimelinePosition};
+use almadia_archive::archive::{Snapshot, TimedPosition, Timeline, TimelinePosition};
 use almadia_archive::cannot_use;
-use almadia_client::cluster::Cluster;
+use almadia_archive::location::BackupLocation;
+use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::snapshot::WriteBehind;
 use almadia_client::snapshot::save;
+use almadia_proto::etcdserverpb::StatusRequest;
+use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_snapshot::etcd::EtcdSnapshot;
+use almadia_snapshot::internal::{SpaceGuard, check_space};
 use almadia_store::disk;
 use tokio::time::timeout;
 
+use super::monitor::MonitoredOperation;
+use super::space::{SpaceNeed, SpaceReservation};
 use super::{FollowJob, TimelineProgress, source};
 
 /// Timeout per member, which allows for the checkpoint that precedes the first byte.
@@ -44,7 +51,7 @@ struct ManifestReader<W> {
 /// Forwards a snapshot to a writer, and optionally to a file.
 struct CopyingWriter<W> {
     out: W,
-    copy: Option<File>,
+    copy: Option<SpaceGuard<File>>,
 }
 
 #[derive(Clone, Copy)]
@@ -61,9 +68,10 @@ pub(super) async fn take(job: &FollowJob<'_>, progress: &TimelineProgress) -> Re
     let now_ms = source::status(&cluster).await?.now_ms;
     let file = job.folder.stage()?;
     let path = file.path().to_owned();
+    let reservation = reserve(job, &cluster, before.timeline, &path).await?;
     let mut out = job
         .recipients
-        .encrypt(WriteBehind::new(file.as_file()))
+        .encrypt(SpaceGuard::new(WriteBehind::new(file.as_file()), &path))
         .map_err(cannot_use(&path))?;
     let (mut mark, is_complete) = match before.timeline.is_etcd() {
         true => (
@@ -75,7 +83,9 @@ pub(super) async fn take(job: &FollowJob<'_>, progress: &TimelineProgress) -> Re
         ),
         false => download(job, &cluster, &mut out, &path).await?,
     };
-    out.finish().map_err(cannot_use(&path))?;
+    let written = out.finish().and_then(|_| file.as_file().metadata());
+    let bytes = written.map_err(cannot_use(&path))?.len();
+    job.space.snapshot_bytes.set(Some(bytes));
     let cluster_id = source::status(&cluster).await?.cluster_id;
     if !is_complete || cluster_id != before.timeline.cluster_id || mark.position < before.end.position {
         return Err(invalid("the member has no quorum, or belongs to another cluster"));
@@ -100,16 +110,72 @@ pub(super) async fn take(job: &FollowJob<'_>, progress: &TimelineProgress) -> Re
         mark,
         written_ms,
         clock_ms: stored.borrow().clock_ms.max(progress.listed_clock_ms.get()),
-        bytes: file.as_file().metadata().map_err(cannot_use(&path))?.len(),
+        bytes,
     };
+    drop(reservation);
+    let need = SpaceNeed {
+        object_bytes: snapshot.bytes,
+        volume_bytes: 0,
+    };
+    job.make_room(before.timeline, need).await??;
+    let _reservation = job.space.reserve(snapshot.bytes);
     job.folder.store(file, &snapshot.name()).await?;
-    job.monitor.note_stored(snapshot.bytes);
+    job.note_stored(snapshot.bytes);
     tracing::info!(
         revision = mark.position.revision,
         bytes = snapshot.bytes,
         "stored a snapshot"
     );
     Ok(snapshot)
+}
+
+/// Makes room for a snapshot, before the member is asked for one. `staged` is the file that will receive it.
+async fn reserve<'a>(
+    job: &'a FollowJob<'_>,
+    cluster: &Cluster,
+    timeline: Timeline,
+    staged: &Path,
+) -> Result<SpaceReservation<'a>, CommandError> {
+    let status = cluster
+        .ask(RetryPolicy::Freely, StatusRequest {}, MaintenanceClient::status)
+        .await?;
+    let database_bytes = status.get_ref().db_size.unsigned_abs();
+    // Almadia's snapshots are compressed, so its database size is only an upper bound.
+    let expected_bytes = match timeline.is_etcd() {
+        true => database_bytes,
+        false => job
+            .space
+            .snapshot_bytes
+            .get()
+            .unwrap_or(0)
+            .clamp(database_bytes / 8, database_bytes),
+    };
+    // For encryption, and for the writes until the download ends.
+    let object_bytes = expected_bytes + expected_bytes / 16;
+    let (temporary, has_copy) = (std::env::temp_dir(), timeline.is_etcd() && timeline.is_encrypted);
+    let device = |path: &Path| path.metadata().ok().map(|file| file.dev());
+    let is_copy_beside = has_copy && device(&temporary) == device(staged);
+    let volume_bytes = object_bytes.saturating_mul(1 + u64::from(is_copy_beside));
+    let room = job
+        .make_room(
+            timeline,
+            SpaceNeed {
+                object_bytes,
+                volume_bytes,
+            },
+        )
+        .await?;
+    let room = room.and_then(
+        |()| match has_copy || matches!(job.folder, BackupLocation::Bucket(_)) {
+            true => check_space(&temporary, volume_bytes).map_err(cannot_use(&temporary)),
+            false => Ok(()),
+        },
+    );
+    job.monitor.note_full(MonitoredOperation::Snapshot, room.is_err());
+    room?;
+    // The guess for the next attempt, unless this one completes.
+    job.space.snapshot_bytes.set(Some(object_bytes.saturating_mul(2)));
+    Ok(job.space.reserve(object_bytes))
 }
 
 /// Returns the snapshot's mark, and whether the member had all acknowledged writes.
@@ -142,15 +208,18 @@ async fn download_etcd(
     out: impl Write + Send,
     path: &Path,
 ) -> Result<TimelinePosition, CommandError> {
+    let temporary = std::env::temp_dir();
     let copy = (!job.recipients.is_empty()).then(tempfile::tempfile).transpose();
     let mut writer = CopyingWriter {
         out,
-        copy: copy.map_err(cannot_use(&std::env::temp_dir()))?,
+        copy: copy
+            .map_err(cannot_use(&temporary))?
+            .map(|copy| SpaceGuard::new(copy, &temporary)),
     };
     save::stream_for_backup_at(job.download.max_rate, &mut writer, path, cluster).await?;
     let plain = writer
         .copy
-        .map_or_else(|| File::open(path), Ok)
+        .map_or_else(|| File::open(path), |copy| Ok(copy.into_inner()))
         .map_err(cannot_use(path))?;
     let opened = tokio::task::spawn_blocking(|| EtcdSnapshot::open(plain)).await;
     let (_, state) = opened.map_err(CommandError::failed)?.map_err(invalid)?;

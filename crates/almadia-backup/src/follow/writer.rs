@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::feed::{BatchReceiver, ChangeBatch};
 use super::monitor::MonitoredOperation;
+use super::space::SpaceNeed;
 use super::{FollowJob, RETRY_PAUSE, TimelineProgress};
 
 /// Interval between chunks while there are changes. Together with the upload time, it bounds the data loss window.
@@ -35,6 +36,9 @@ const MERGED_COUNT: usize = 60;
 /// the S3 client would wait for minutes on a dead connection.
 const STORE_TIMEOUT_MIN: Duration = Duration::from_secs(15);
 const STORE_BYTES_PER_SECOND_MIN: u64 = 32 << 10;
+
+/// Additional delay before a retry while the archive is full, because each attempt lists it.
+const FULL_PAUSE: Duration = Duration::from_secs(3);
 
 pub(super) struct ChunkWriter<'a> {
     job: &'a FollowJob<'a>,
@@ -111,7 +115,7 @@ impl<'a> ChunkWriter<'a> {
                 Ok(None) => return false,
                 Err(_) => return true,
             }
-            if self.bytes >= FINAL_BYTES {
+            if self.bytes >= self.final_bytes() {
                 return true;
             }
         }
@@ -139,10 +143,15 @@ impl<'a> ChunkWriter<'a> {
             .filter(|_| !self.awaits_snapshot())
     }
 
+    /// A small archive needs small chunks, because it frees space only by whole ones.
+    fn final_bytes(&self) -> usize {
+        self.job.space.step_bytes().min(FINAL_BYTES as u64) as usize
+    }
+
     fn is_final_due(&self) -> bool {
         // Retention deletes whole chunks, so none spans much more than the time between two snapshots.
         self.span_ms >= FINAL_SPAN_MS.min(self.job.snapshot_interval_ms)
-            || self.bytes >= FINAL_BYTES
+            || self.bytes >= self.final_bytes()
             || (self.bytes >= UNMERGED_BYTES && self.parts.is_empty())
     }
 
@@ -217,10 +226,20 @@ pub(super) async fn store(
     });
     let parts = parts.map_err(CommandError::failed)?;
     let bytes = parts.iter().map(|part| part.len() as u64).sum();
+    let need = SpaceNeed {
+        object_bytes: bytes,
+        volume_bytes: bytes,
+    };
+    let room = job.make_room(chunk.timeline, need).await?;
+    job.monitor.note_full(MonitoredOperation::Store, room.is_err());
+    if room.is_err() {
+        sleep(FULL_PAUSE).await;
+        return room;
+    }
     let limit = STORE_TIMEOUT_MIN + Duration::from_secs(bytes / STORE_BYTES_PER_SECOND_MIN);
     let stored = timeout(limit, job.folder.put(&name, parts)).await;
     stored.map_err(|_| CommandError::failed(format!("cannot write to {}: timed out", job.folder)))??;
-    job.monitor.note_stored(bytes);
+    job.note_stored(bytes);
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use almadia_client::error::CommandError;
 use almadia_client::output::{Report, without_controls};
 use almadia_disk::RealDisk;
 use almadia_snapshot::etcd::Export;
+use almadia_snapshot::internal::{SpaceGuard, check_space};
 use almadia_store::PagingBudget;
 use almadia_store::disk::{DiskStore, Options};
 use serde_json::json;
@@ -32,8 +33,10 @@ pub(super) fn write(data_dir: &Path, scratch: &Path, path: &Path) -> Result<Repo
         ));
     }
     let save = || {
-        let mut file = NamedTempFile::new_in(scratch)?;
-        Export::measure(&view, &mut std::io::sink())?.save(&mut file)?;
+        let file = NamedTempFile::new_in(scratch)?;
+        let export = Export::measure(&view, &mut std::io::sink())?;
+        check_space(scratch, export.bytes())?;
+        export.save(&mut SpaceGuard::new(&file, scratch))?;
         file.as_file().sync_all()?;
         file.persist_noclobber(path).map_err(|error| error.error)
     };

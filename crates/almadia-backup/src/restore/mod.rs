@@ -7,6 +7,7 @@
 mod data_directory;
 mod destination;
 mod etcd_file;
+mod majority;
 mod report;
 mod scratch;
 mod wal_replay;
@@ -22,6 +23,7 @@ use almadia_archive::encryption::IdentityArguments;
 use almadia_archive::location::{self, BackupLocation};
 use almadia_archive::point::PointArguments;
 use almadia_client::error::CommandError;
+use almadia_client::internal::write_snapshot;
 use almadia_client::output::{Report, tell};
 use almadia_client::snapshot::restore::{self, RestoreArguments};
 use almadia_identity::MEMBERS_MAX;
@@ -53,7 +55,7 @@ pub(crate) struct BackupRestoreArguments {
     #[command(flatten)]
     identity: IdentityArguments,
     /// Write a new snapshot file for `etcdutl snapshot restore` instead of a data directory. The source may then also be
-    /// the data directory of a stopped member, which is not changed.
+    /// the data directory of a stopped member, which is not changed. Use - for standard output.
     #[arg(long, value_name = "FILE", conflicts_with_all = MEMBER_FLAGS)]
     etcd_snapshot: Option<PathBuf>,
     #[command(flatten)]
@@ -73,19 +75,7 @@ pub(crate) async fn run(
 ) -> Result<Report, CommandError> {
     let snapshot = &arguments.snapshot;
     if let Some(file) = &arguments.etcd_snapshot {
-        let file = std::path::absolute(file).map_err(cannot_use(file))?;
-        if file.symlink_metadata().is_ok() {
-            return Err(CommandError::failed(format!(
-                "{} exists: specify a new file for --etcd-snapshot",
-                file.display()
-            )));
-        }
-        return restore_place(
-            &BackupLocation::open(&snapshot.file, retry_for)?,
-            arguments,
-            &file,
-        )
-        .await;
+        return write_snapshot(file, |file| export(arguments, file, retry_for)).await;
     }
     let directory = snapshot.directory();
     let directory = std::path::absolute(&directory).map_err(cannot_use(&directory))?;
@@ -126,6 +116,22 @@ pub(crate) async fn run(
             .await
         }
     }
+}
+
+async fn export(
+    arguments: &BackupRestoreArguments,
+    file: PathBuf,
+    retry_for: Duration,
+) -> Result<Report, CommandError> {
+    let file = std::path::absolute(&file).map_err(cannot_use(&file))?;
+    if file.symlink_metadata().is_ok() {
+        return Err(CommandError::failed(format!(
+            "{} exists: specify a new file for --etcd-snapshot",
+            file.display()
+        )));
+    }
+    let place = BackupLocation::open(&arguments.snapshot.file, retry_for)?;
+    restore_place(&place, arguments, &file).await
 }
 
 /// Restores to `path`: the data directory, or the file of `--etcd-snapshot`.

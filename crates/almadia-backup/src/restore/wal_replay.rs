@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use almadia_command::membership::{WireMembership, WireStored};
-use almadia_command::{Entry, LogIndex, MemberId, Proposal};
+use almadia_command::{Entry, LogIndex, MemberId, Proposal, Term};
 use almadia_disk::Disk;
 use almadia_store::disk::{DiskStore, Options};
 use almadia_store::{PagingBudget, Store};
@@ -18,7 +18,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 /// A failure of the WAL, the store or a decoder. It is only printed.
 pub(super) type RecoveryError = Box<dyn std::error::Error>;
 
-/// A member's store after the replay. Its membership is not updated, because an export has none.
+/// A member's store after the replay. The membership in it is not updated, because an export has none.
 pub(super) struct RecoveredStore {
     pub(super) files: DiskStore,
     pub(super) store: Store,
@@ -26,6 +26,10 @@ pub(super) struct RecoveredStore {
     pub(super) omitted_count: u64,
     /// The member is one of a pair with a witness, and its peer may have continued alone.
     pub(super) may_be_stale: bool,
+    /// The last entry of the log, or the checkpoint if that is more up to date.
+    pub(super) last: (Term, LogIndex),
+    /// The last membership that the replay has reached.
+    pub(super) membership: WireMembership,
 }
 
 impl RecoveredStore {
@@ -45,7 +49,7 @@ impl RecoveredStore {
             Some(&PagingBudget::eager(VALUES_BYTES_MAX)),
         )?;
         let (mut read, checkpoint_term) = files.checkpointed();
-        let mut membership = WireStored::decode(store.membership().clone())?
+        let membership = WireStored::decode(store.membership().clone())?
             .membership
             .unwrap_or_default();
         let mut recovered = Self {
@@ -53,6 +57,12 @@ impl RecoveredStore {
             store,
             omitted_count: 0,
             may_be_stale: false,
+            last: log
+                .last
+                .iter()
+                .map(|id| (id.term, id.index))
+                .fold((checkpoint_term, read), Ord::max),
+            membership,
         };
         let [committed, last] = [log.committed, log.last].map(|id| id.map_or(LogIndex(0), |id| id.index));
         while read < last {
@@ -69,23 +79,24 @@ impl RecoveredStore {
                     continue;
                 }
                 // The recorded commit index lags after a crash, but a sole voter commits whatever it has persisted.
-                if read > committed && !includes_unconfirmed && !is_sole_voter(&membership, own) {
+                if read > committed && !includes_unconfirmed && !is_sole_voter(&recovered.membership, own) {
                     recovered.omitted_count += u64::from(entry.kind == EntryKind::Command);
                     continue;
                 }
                 if entry.kind == EntryKind::Membership {
-                    membership = WireMembership::decode(entry.data.clone())?;
+                    recovered.membership = WireMembership::decode(entry.data.clone())?;
                 }
                 recovered
                     .apply(entry)
                     .map_err(|error| format!("cannot apply log entry {read}: {error}"))?;
             }
         }
+        let membership = &recovered.membership;
         if membership.voters.is_empty() {
             return Err(unusable("the member has never received data from its cluster"));
         }
         let has_witness = membership.members.iter().any(|member| member.witness != 0);
-        recovered.may_be_stale = has_witness && !is_sole_voter(&membership, own);
+        recovered.may_be_stale = has_witness && !is_sole_voter(membership, own);
         Ok(recovered)
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -15,6 +15,8 @@ use prost_reflect::{
 use serde_json::Value;
 
 use crate::error::CommandError;
+use crate::file_argument::{is_stdout, read_input};
+use crate::output::print;
 
 /// New fields do not change the version, because a reader skips unknown ones.
 const VERSION: u32 = 1;
@@ -24,6 +26,9 @@ const BYTES_MAX: u64 = 64 << 20;
 
 pub(super) fn write(path: &Path, facts: ClusterFacts, has_key_names: bool) -> Result<(), CommandError> {
     let text = encode(facts, has_key_names);
+    if is_stdout(path) {
+        return print(text.as_bytes());
+    }
     let file = File::options()
         .write(true)
         .create(true)
@@ -35,9 +40,8 @@ pub(super) fn write(path: &Path, facts: ClusterFacts, has_key_names: bool) -> Re
 }
 
 pub(super) fn read(path: &Path) -> Result<ClusterFacts, CommandError> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
-    read.and_then(|_| decode(&bytes).map_err(io::Error::other))
+    read_input(path, BYTES_MAX)
+        .and_then(|bytes| decode(&bytes).map_err(io::Error::other))
         .map_err(|error| CommandError::usage(format!("cannot read the bundle {}: {error}", path.display())))
 }
 

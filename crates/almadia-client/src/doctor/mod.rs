@@ -10,6 +10,7 @@ use almadia_diagnosis::Severity;
 
 use crate::cluster::Cluster;
 use crate::error::{CommandError, EXIT_FAILED};
+use crate::file_argument::is_stdout;
 use crate::output::{Report, tell_line};
 
 /// The arguments of `almadia doctor`.
@@ -30,13 +31,13 @@ pub struct DoctorArguments {
     #[arg(long, value_name = "NAME")]
     can_stop: Option<String>,
     /// Also write the status, settings, metrics and events of all members to this file, without values, secrets or key
-    /// names.
+    /// names. Use - for standard output; the findings then go to standard error.
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
     /// Include the names of busy keys and of prefixes in the bundle.
     #[arg(long, requires = "bundle")]
     key_names: bool,
-    /// Examine this bundle instead of a cluster.
+    /// Examine this bundle instead of a cluster. Use - for standard input.
     #[arg(long, value_name = "FILE", conflicts_with = "bundle")]
     from: Option<PathBuf>,
     /// Disregard these kinds of findings, such as slow_link between distant sites.
@@ -78,6 +79,10 @@ pub async fn run(
         .iter()
         .all(|finding| finding.severity != Severity::Problem);
     let mut report = render::report(&facts, &findings, is_healthy, verdict.as_ref());
+    if arguments.bundle.as_deref().is_some_and(is_stdout) {
+        String::from_utf8_lossy(&report.text).lines().for_each(tell_line);
+        report = Report::printed();
+    }
     if !verdict.map_or(is_healthy, |verdict| verdict.is_safe) {
         report.exit_code = EXIT_FAILED;
     }

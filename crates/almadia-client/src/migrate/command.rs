@@ -6,6 +6,7 @@ use super::source::MigrationSource;
 use super::{from_etcd, kine, unreachable_source, verify};
 use crate::cluster::Cluster;
 use crate::error::CommandError;
+use crate::file_argument::named_path;
 use crate::global::GlobalOptions;
 use crate::output::Report;
 
@@ -38,13 +39,13 @@ pub struct MigrateArguments {
     #[arg(long)]
     pub cut_over: bool,
     /// CA bundle for verifying etcd [default: --cacert].
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = named_path())]
     pub from_cacert: Option<PathBuf>,
     /// Client certificate for etcd [default: --cert].
-    #[arg(long, value_name = "FILE", requires = "from_key")]
+    #[arg(long, value_name = "FILE", requires = "from_key", value_parser = named_path())]
     pub from_cert: Option<PathBuf>,
     /// Private key of --from-cert [default: --key].
-    #[arg(long, value_name = "FILE", requires = "from_cert")]
+    #[arg(long, value_name = "FILE", requires = "from_cert", value_parser = named_path())]
     pub from_key: Option<PathBuf>,
     /// Change nothing: compare all keys with etcd's at the last copied revision, and print the lag. Run it beside the
     /// command that copies. Exits with code 1 if a key differs.

@@ -6,11 +6,11 @@ mod render;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::file_argument::read_input;
 use almadia_proto::almadia_v1::quotas_client::QuotasClient;
 use almadia_proto::almadia_v1::{
     Quota, QuotaDeleteRequest, QuotaListRequest, QuotaSetRequest, QuotaSetResponse, QuotaStatus,
@@ -220,15 +220,7 @@ fn read_file(path: &Path) -> Result<BTreeMap<Bytes, Quota>, CommandError> {
         path.to_string_lossy()
     };
     let invalid = |reason: String| CommandError::usage(format!("cannot read quotas from {source}: {reason}"));
-    let reader: Box<dyn Read> = match is_input {
-        true => Box::new(std::io::stdin()),
-        false => Box::new(std::fs::File::open(path).map_err(|error| invalid(error.to_string()))?),
-    };
-    let mut content = Vec::new();
-    let read = reader.take(FILE_BYTES_MAX + 1).read_to_end(&mut content);
-    if read.map_err(|error| invalid(error.to_string()))? as u64 > FILE_BYTES_MAX {
-        return Err(invalid(format!("it is larger than {FILE_BYTES_MAX} bytes")));
-    }
+    let content = read_input(path, FILE_BYTES_MAX).map_err(|error| invalid(error.to_string()))?;
     file::parse(&content).map_err(invalid)
 }
 

@@ -8,11 +8,13 @@ use serde_json::json;
 
 use crate::error::CommandError;
 use crate::etcdctl::record::{self, Column};
+use crate::file_argument::snapshot_path;
 use crate::global::Output;
 use crate::output::Report;
 
 /// Computes the hash up to `revision` (0 for the latest), matching `endpoint hashkv` after a restore.
 pub(crate) fn run(path: &Path, revision: i64, output: Output) -> Result<Report, CommandError> {
+    let path = &snapshot_path(path)?;
     let failed = |why: &dyn std::fmt::Display| CommandError::failed(format!("{}: {why}", path.display()));
     let file = SnapshotFile::open(path, true).map_err(CommandError::failed)?;
     let revision = if revision == 0 {

@@ -11,6 +11,7 @@ use almadia_identity::Identity;
 use almadia_identity::restore::{MemberRestoreError, RestoreOptions, restore_with};
 use almadia_identity::{group_from_token, parse_group};
 use almadia_net::initial_cluster;
+use almadia_snapshot::internal::GuardedDisk;
 use almadia_snapshot::{SnapshotFile, raise_open_files_limit, short_digest};
 use almadia_store::disk::{Options, RestoreOverrides, StorageError};
 use almadia_store::{Store, View};
@@ -20,6 +21,7 @@ use serde_json::json;
 use super::unpack_progress;
 use crate::dialect::Dialect;
 use crate::error::CommandError;
+use crate::file_argument::{reject_dash, snapshot_path};
 use crate::output::{Report, tell};
 use crate::parse::split_urls;
 
@@ -40,11 +42,12 @@ Examples:
   almadia snapshot restore backup.db --data-dir new.almadia --bump-revision 1000000000 --mark-compacted")]
 #[command(args = ignored_flags())]
 pub struct RestoreArguments {
-    /// Snapshot of Almadia or of etcd 3.4 to 3.7, optionally compressed with gzip, zip or zstd.
+    /// Snapshot of Almadia or of etcd 3.4 to 3.7, optionally compressed with gzip, zlib, zip or zstd; a folder of
+    /// snapshots; or - for standard input.
     pub file: PathBuf,
     /// Data directory to restore into; it must be empty or not exist [default: NAME.almadia, or NAME.etcd
     /// when run as etcdctl or etcdutl].
-    #[arg(long, value_name = "DIR", default_value = "", hide_default_value = true, value_parser = OsStringValueParser::new().map(PathBuf::from))]
+    #[arg(long, value_name = "DIR", default_value = "", hide_default_value = true, value_parser = OsStringValueParser::new().map(PathBuf::from).try_map(reject_dash))]
     pub data_dir: PathBuf,
     /// Name of the restored member.
     #[arg(long, default_value = "default")]
@@ -111,6 +114,10 @@ impl RestoreArguments {
 /// Runs the command.
 pub fn run(arguments: &RestoreArguments) -> Result<Report, CommandError> {
     let options = restore_options(arguments)?;
+    let arguments = &RestoreArguments {
+        file: snapshot_path(&arguments.file)?,
+        ..arguments.clone()
+    };
     let file = arguments.open_file()?;
     if file.digest.is_none() && !arguments.skip_hash_check {
         return Err(CommandError::failed(format!(
@@ -174,7 +181,8 @@ fn write_directory(
     let is_new = std::fs::symlink_metadata(&arguments.data_dir)
         .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound);
     let restored = almadia_data_dir::restore(&arguments.data_dir, |disk| {
-        restore_with(disk, revision, options, |beginning| unpack(disk, beginning))
+        let guarded = GuardedDisk::wrap(Arc::clone(disk), &arguments.data_dir);
+        restore_with(disk, revision, options, |beginning| unpack(&guarded, beginning))
     });
     if is_new && matches!(restored, Err(MemberRestoreError::Backup(_))) {
         almadia_data_dir::remove_if_empty(&arguments.data_dir);

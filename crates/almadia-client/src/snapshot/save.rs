@@ -25,6 +25,7 @@ use crate::dialect::is_called_etcdctl;
 use crate::error::CommandError;
 use crate::error_class::without_origin;
 use crate::etcdctl::PrintableResponse;
+use crate::file_argument::write_snapshot;
 use crate::interrupt::Interrupt;
 use crate::output::{Report, size, tell};
 use crate::progress::ProgressReporter;
@@ -47,7 +48,7 @@ Examples:
   almadia snapshot save for-etcd.db --format etcd
   almadia snapshot save /backup/$(date +%F).db --endpoints almadia-1.almadia-peers:2379")]
 pub struct SaveArguments {
-    /// Path of the snapshot file to write.
+    /// Path of the snapshot file to write, or - for standard output.
     pub file: PathBuf,
     /// Snapshot format. An etcd server supports only its own [default: almadia, or etcd when run as etcdctl].
     #[arg(long, value_enum, ignore_case = true)]
@@ -65,6 +66,11 @@ pub enum Format {
 
 /// Runs the command.
 pub async fn run(arguments: &SaveArguments, cluster: &Cluster) -> Result<Report, CommandError> {
+    let save = |file| async { save(&SaveArguments { file, ..*arguments }, cluster).await };
+    write_snapshot(&arguments.file, save).await
+}
+
+async fn save(arguments: &SaveArguments, cluster: &Cluster) -> Result<Report, CommandError> {
     let part = part_of(&arguments.file)?;
     let mut interrupt = Interrupt::new()?;
     let outcome = tokio::select! {

@@ -11,13 +11,14 @@ use serde_json::json;
 
 use crate::error::CommandError;
 use crate::etcdctl::record::{self, Column};
+use crate::file_argument::snapshot_path;
 use crate::global::Output;
 use crate::output::{Report, size, table};
 
 /// The arguments of `almadia snapshot status`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
-Verifies the SHA-256 and reads every record. No disk space is needed, except that a gzip, zip or zstd file is
+Verifies the SHA-256 and reads every record. No disk space is needed, except that a compressed file is
 unpacked in TMPDIR or next to the file. The hash equals the result of 'almadia hashkv' at the snapshot's revision.
 With --write-out, the hash of a file in etcd's format is the one that etcdutl reports.
 
@@ -25,7 +26,7 @@ Examples:
   almadia snapshot status backup.db
   almadia snapshot status backup.db -o json")]
 pub struct StatusArguments {
-    /// Path of the snapshot file.
+    /// Snapshot file, folder of snapshots, or - for standard input.
     pub file: PathBuf,
 }
 
@@ -36,6 +37,9 @@ pub fn run(arguments: &StatusArguments) -> Result<Report, CommandError> {
 
 /// Runs the command with the given output format, which may be one of etcdutl's.
 pub fn run_as(arguments: &StatusArguments, output: Output) -> Result<Report, CommandError> {
+    let arguments = &StatusArguments {
+        file: snapshot_path(&arguments.file)?,
+    };
     let cannot =
         |why: &dyn std::fmt::Display| CommandError::failed(format!("{}: {why}", arguments.file.display()));
     let mut file = SnapshotFile::open(&arguments.file, true).map_err(CommandError::failed)?;

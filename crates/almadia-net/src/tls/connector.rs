@@ -327,11 +327,20 @@ fn client_config(
     ))
 }
 
-/// Returns the path of the system CA bundle.
+/// Returns the path of the system CA bundle. A mistyped `SSL_CERT_FILE` does not fall back to other CAs.
 pub(super) fn system_bundle() -> Option<PathBuf> {
-    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    let usual = SYSTEM_BUNDLES.iter().map(PathBuf::from);
-    named.into_iter().chain(usual).find(|path| Path::is_file(path))
+    named_bundle().or_else(|| {
+        SYSTEM_BUNDLES
+            .iter()
+            .map(PathBuf::from)
+            .find(|path| Path::is_file(path))
+    })
+}
+
+pub(super) fn named_bundle() -> Option<PathBuf> {
+    std::env::var_os("SSL_CERT_FILE")
+        .filter(|path| !path.is_empty())
+        .map(PathBuf::from)
 }
 
 fn rejects_certificate(alert: AlertDescription) -> bool {

@@ -23,6 +23,7 @@ mod suites;
 pub mod testing;
 mod trust;
 mod validity;
+pub(crate) mod web;
 
 pub use acceptor::{AcceptedStream, Acceptor, HandshakeFailure};
 pub use connector::{ClientFiles, Connector, TlsConnectError, Trust, server_name, wording};

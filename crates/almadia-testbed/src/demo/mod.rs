@@ -9,6 +9,7 @@ mod witness;
 use crate::local::{LocalCluster, Plan, new_directory};
 use almadia_client::foreground::Foreground;
 use almadia_client::global::Output;
+use almadia_client::internal::named_path;
 use almadia_client::interrupt::{Interrupt, ReceivedSignal};
 use almadia_client::output::{print, tell};
 use screen::DemoPrinter;
@@ -41,7 +42,7 @@ pub struct DemoArguments {
     #[arg(long)]
     pub(crate) keep_data: bool,
     /// Directory for data and logs [default: a new temporary directory].
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = named_path())]
     pub(crate) directory: Option<PathBuf>,
     /// Run two members and a witness, and show a takeover.
     #[arg(long, conflicts_with = "members")]

@@ -40,8 +40,9 @@ pub(crate) const OVERTAKEN_ATTEMPTS_MAX: u32 = 5;
 /// The origin of the history, on the command line.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SourceArguments {
-    /// Read the history from this snapshot file of Almadia or etcd, or from the directory or s3://BUCKET/FOLDER that
-    /// `backup follow` or `backup create` writes to [default: the history that the cluster still has].
+    /// Read the history from this snapshot file of Almadia or etcd (- for standard input), from a folder of snapshots, or
+    /// from the directory or s3://BUCKET/FOLDER that `backup follow` or `backup create` writes to [default: the
+    /// history that the cluster still has].
     #[arg(long, value_name = "LOCATION")]
     pub from: Option<PathBuf>,
     #[command(flatten)]

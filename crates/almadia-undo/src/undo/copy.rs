@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use almadia_client::error::CommandError;
 use almadia_proto::almadia_v1::RetentionPolicy;
 use almadia_proto::mvccpb::KeyValue;
+use almadia_snapshot::internal::SpaceGuard;
 use bytes::Bytes;
 use prost::Message;
 use tempfile::NamedTempFile;
@@ -61,7 +62,7 @@ pub(super) struct CopyFile {
 
 /// A copy that is being written.
 pub(super) struct CopyWriter {
-    file: BufWriter<NamedTempFile>,
+    file: BufWriter<SpaceGuard<NamedTempFile>>,
     size_bytes: usize,
     /// See [`PlanCopy::excluded`].
     pub excluded: Vec<Bytes>,
@@ -96,7 +97,7 @@ impl CopyFile {
     ) -> Result<(), CommandError> {
         let file = NamedTempFile::new_in(self.path.with_file_name("")).map_err(failed)?;
         let mut writer = CopyWriter {
-            file: BufWriter::new(file),
+            file: BufWriter::new(SpaceGuard::new(file, &self.path)),
             size_bytes: 0,
             excluded: Vec::new(),
         };
@@ -107,7 +108,8 @@ impl CopyFile {
         let file = writer
             .file
             .into_inner()
-            .map_err(|error| failed(error.into_error()))?;
+            .map_err(|error| failed(error.into_error()))?
+            .into_inner();
         file.as_file().sync_all().map_err(failed)?;
         file.persist(&self.path)
             .map(drop)

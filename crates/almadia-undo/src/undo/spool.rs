@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::marker::PhantomData;
 
 use almadia_client::error::CommandError;
+use almadia_snapshot::internal::SpaceGuard;
 use bytes::Bytes;
 use prost::Message;
 use tempfile::SpooledTempFile;
@@ -16,12 +17,14 @@ const MEMORY_BYTES_MAX: usize = 4 << 20;
 /// A spool that is being written.
 pub(super) struct SpoolWriter<M> {
     file: BufWriter<SpooledTempFile>,
+    space: SpaceGuard<()>,
     message: PhantomData<M>,
 }
 
 /// A readable sequence of messages, stored in memory or in a temporary file.
 pub(super) struct Spool<M> {
     file: BufReader<SpooledTempFile>,
+    space: SpaceGuard<()>,
     message: PhantomData<M>,
 }
 
@@ -35,12 +38,14 @@ impl<M: Message + Default> SpoolWriter<M> {
     pub fn with_memory(bytes_max: usize) -> Self {
         Self {
             file: BufWriter::new(SpooledTempFile::new(bytes_max)),
+            space: SpaceGuard::new((), &std::env::temp_dir()),
             message: PhantomData,
         }
     }
 
     /// Appends a message.
     pub fn push(&mut self, message: &M) -> Result<(), CommandError> {
+        admit(&mut self.space, self.file.get_ref(), message)?;
         write(&mut self.file, message)
     }
 
@@ -52,6 +57,7 @@ impl<M: Message + Default> SpoolWriter<M> {
             .map_err(|error| failed(error.into_error()))?;
         let mut spool = Spool {
             file: BufReader::new(file),
+            space: self.space,
             message: PhantomData,
         };
         spool.seek(0)?;
@@ -68,6 +74,7 @@ impl<M: Message + Default> Spool<M> {
     /// Adds a message for [`Self::read_at`], and returns its offset.
     pub fn append(&mut self, message: &M) -> Result<u64, CommandError> {
         let offset = self.file.seek(SeekFrom::End(0)).map_err(failed)?;
+        admit(&mut self.space, self.file.get_ref(), message)?;
         write(self.file.get_mut(), message).map(|()| offset)
     }
 
@@ -89,6 +96,20 @@ impl<M: Message + Default> Spool<M> {
         self.file.read_exact(&mut encoded).map_err(failed)?;
         let message = M::decode(Bytes::from(encoded));
         message.map(Some).map_err(|error| failed(io::Error::other(error)))
+    }
+}
+
+/// A spool in memory works even if the volume is full.
+fn admit(
+    space: &mut SpaceGuard<()>,
+    file: &SpooledTempFile,
+    message: &impl Message,
+) -> Result<(), CommandError> {
+    match file.is_rolled() {
+        true => space
+            .admit((size_of::<u64>() + message.encoded_len()) as u64)
+            .map_err(failed),
+        false => Ok(()),
     }
 }
 

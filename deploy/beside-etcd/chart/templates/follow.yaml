@@ -44,6 +44,9 @@ spec:
             - follow
             - {{ quote $to }}
             - --keep-for={{ required "keepFor must be a duration, such as 24h" .Values.keepFor }}
+            {{- with .Values.maxSize }}
+            - {{ printf "--max-size=%v" . | quote }}
+            {{- end }}
             {{- /* Kubernetes expands $(NAME) in arguments, and $$ is a literal $. */}}
             {{- range .Values.exclude }}
             - {{ printf "--exclude=%s" (replace "$" "$$" .) | quote }}
@@ -64,6 +67,9 @@ spec:
             - { name: ALMADIA_{{ upper $name }}, value: {{ quote $path }} }
             {{- end }}
             - { name: XDG_STATE_HOME, value: /tmp }
+            {{- if not (has (toString .Values.minFreeSpace) (list "" "<nil>")) }}
+            - { name: ALMADIA_MIN_FREE_SPACE, value: {{ quote .Values.minFreeSpace }} }
+            {{- end }}
           {{- with .Values.existingSecret }}
           envFrom: [{ secretRef: { name: {{ quote . }} } }]
           {{- end }}

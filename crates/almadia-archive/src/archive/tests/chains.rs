@@ -218,3 +218,32 @@ fn timeline_is_retained_while_successor_needs_it() {
         [0, old.len()]
     );
 }
+
+/// Each object has one byte. The job's own timeline has no snapshot yet, so the last restorable point is 200.
+#[test]
+fn space_is_freed_from_the_oldest_points_and_never_from_the_last() {
+    let own = chunk(timeline(3), 300, 310);
+    let mut all = &chain(timeline(1), 0, 90) | &chain(timeline(2), 100, 200);
+    all.extend([
+        snapshot(timeline(1), 45).name(),
+        snapshot(timeline(2), 155).name(),
+        own.name(),
+    ]);
+    for (bytes, first) in [
+        (1, 45),
+        (5, 45),
+        (6, 100),
+        (11, 100),
+        (12, 155),
+        (17, 155),
+        (18, 0),
+    ] {
+        let mut names = all.clone();
+        for name in retention::oldest_objects(&catalog(&all), own.timeline, bytes) {
+            assert!(names.remove(&name) && catalog(&names).holes().is_empty());
+        }
+        let expected = restorable(&catalog(&all)).split_off(&first);
+        assert_eq!(restorable(&catalog(&names)), expected, "{bytes}");
+        assert!(names.contains(&own.name()));
+    }
+}

@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt;
 
 use almadia_command::ImportedLease;
 use almadia_proto::mvccpb::KeyValue;
+use almadia_snapshot::internal::SpaceGuard;
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -28,6 +29,7 @@ pub(super) struct KineListing {
     entries: BTreeMap<Bytes, Entry>,
     values: File,
     values_bytes: u64,
+    space: SpaceGuard<()>,
 }
 
 struct Entry {
@@ -47,6 +49,7 @@ impl KineListing {
             entries: BTreeMap::new(),
             values: tempfile::tempfile().map_err(|error| file_failed(&error))?,
             values_bytes: 0,
+            space: SpaceGuard::new((), &std::env::temp_dir()),
         })
     }
 
@@ -56,8 +59,9 @@ impl KineListing {
             if pair.key == COMPACTION_KEY || self.entries.contains_key(&pair.key) {
                 continue;
             }
-            self.values
-                .write_all_at(&pair.value, self.values_bytes)
+            self.space
+                .admit(pair.value.len() as u64)
+                .and_then(|()| self.values.write_all_at(&pair.value, self.values_bytes))
                 .map_err(|error| file_failed(&error))?;
             let is_possible = (REVISION_MIN..=pair.mod_revision).contains(&pair.create_revision);
             let entry = Entry {
