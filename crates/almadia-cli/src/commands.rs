@@ -4,13 +4,13 @@ use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::foreground::Foreground;
 use almadia_client::global::{GlobalOptions, Output};
-use almadia_client::internal::{MigrateArguments, migrate};
+use almadia_client::internal::{MigrateArguments, MirrorArguments, make_mirror, migrate};
 use almadia_client::login::LoginSource;
 use almadia_client::output::Report;
 use almadia_client::{
     alarm, auth, check, compact, defrag, del, doctor, downgrade, du, elect, endpoint, fault, get, hashkv,
-    health, lease, lock, log, make_mirror, member, members, move_leader, put, quota, retention, role,
-    snapshot, status, top, txn, user, version, watch,
+    health, lease, lock, log, member, members, move_leader, put, quota, retention, role, snapshot, status,
+    top, txn, user, version, watch,
 };
 use almadia_testbed::verify;
 
@@ -63,7 +63,7 @@ pub enum ClientCommand {
     /// Migrate the data of etcd or of kine (k3s), preserving its revisions.
     Migrate(MigrateArguments),
     /// Continuously mirror keys to another cluster.
-    MakeMirror(make_mirror::MakeMirrorArguments),
+    MakeMirror(MirrorArguments),
     /// Run etcd's downgrade procedure (for compatibility; Almadia does not need it).
     #[command(subcommand)]
     Downgrade(downgrade::DowngradeCommand),
@@ -146,9 +146,7 @@ async fn execute(
         ClientCommand::Snapshot(Restore(arguments)) => snapshot::restore::run(arguments),
         ClientCommand::Snapshot(command) => snapshot::run(command, &connect()?).await,
         ClientCommand::Migrate(arguments) => migrate(arguments, &connect()?, global).await,
-        ClientCommand::MakeMirror(arguments) => {
-            make_mirror::run(arguments, output, &connect()?, global).await
-        }
+        ClientCommand::MakeMirror(arguments) => make_mirror(arguments, output, &connect()?, global).await,
         ClientCommand::Downgrade(command) => downgrade::run(command, &connect()?).await,
         ClientCommand::User(command) => user::run(command, &connect()?).await,
         ClientCommand::Role(command) => role::run(command, &connect()?).await,

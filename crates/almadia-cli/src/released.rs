@@ -113,7 +113,7 @@ impl From<ClientCommand> for current::ClientCommand {
             ClientCommand::Hashkv(arguments) => Self::Hashkv(arguments),
             ClientCommand::Snapshot(arguments) => Self::Snapshot(arguments),
             ClientCommand::Migrate(arguments) => Self::Migrate(arguments.into()),
-            ClientCommand::MakeMirror(arguments) => Self::MakeMirror(arguments),
+            ClientCommand::MakeMirror(arguments) => Self::MakeMirror(arguments.into()),
             ClientCommand::Downgrade(arguments) => Self::Downgrade(arguments),
             ClientCommand::User(arguments) => Self::User(arguments),
             ClientCommand::Role(arguments) => Self::Role(arguments),

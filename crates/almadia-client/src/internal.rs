@@ -3,5 +3,7 @@
 pub use crate::broadcast::{EndpointResponse, statuses};
 pub use crate::fault::request::inject_fault;
 pub use crate::file_argument::{SpaceArguments, choose_snapshot, named_path, read_input, write_snapshot};
+pub use crate::make_mirror::command::{MirrorArguments, make_mirror};
 pub use crate::migrate::command::{MigrateArguments, migrate};
+pub use crate::quota_guard::{QuotaGuard, WriteSize};
 pub use crate::request_failure::RequestFailure;

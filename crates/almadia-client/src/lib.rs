@@ -62,6 +62,7 @@ pub mod position;
 mod progress;
 pub mod put;
 pub mod quota;
+mod quota_guard;
 mod released;
 mod request_failure;
 pub mod retention;

@@ -31,6 +31,7 @@ use super::login::{Login, LoginArguments};
 use super::output::{Report, print_on};
 use super::tls::TlsArguments;
 use super::watch;
+use crate::quota_guard::{QuotaGuard, WriteSize};
 
 /// Keys per page when reading.
 const PAGE_KEYS: i64 = 1000;
@@ -40,6 +41,10 @@ const TRANSACTION_BYTES_MAX: usize = 1024 * 1024;
 const WAITING_MAX: usize = 64;
 /// Interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(crate) mod command;
+
+pub use crate::released::make_mirror::run;
 
 /// The arguments of `almadia make-mirror`.
 #[derive(Clone, clap::Args)]
@@ -103,6 +108,7 @@ impl std::fmt::Debug for MakeMirrorArguments {
 /// Writes to the destination cluster.
 struct MirrorWriter {
     cluster: Cluster,
+    quota: QuotaGuard,
     prefix: Bytes,
     copied_prefix: Bytes,
     operations_max: usize,
@@ -110,15 +116,13 @@ struct MirrorWriter {
     count: u64,
 }
 
-/// Runs the command.
-pub async fn run(
+async fn mirror(
     arguments: &MakeMirrorArguments,
+    mut copy: MirrorWriter,
     output: Output,
     cluster: &Cluster,
-    global: &GlobalOptions,
 ) -> Result<Report, CommandError> {
     let range = prefix_range(arguments.prefix.as_bytes());
-    let mut copy = MirrorWriter::new(arguments, global)?;
     let from = match arguments.rev {
         0 => copy.take_all(&range, cluster).await? + 1,
         revision => revision,
@@ -180,6 +184,7 @@ impl MirrorWriter {
         };
         Ok(Self {
             cluster: Cluster::new(&there)?.with_login(Login::new(&login)?),
+            quota: QuotaGuard::default(),
             prefix,
             copied_prefix,
             operations_max: usize::try_from(arguments.max_txn_ops).unwrap_or(usize::MAX),
@@ -270,6 +275,13 @@ impl MirrorWriter {
         if success.is_empty() {
             return Ok(());
         }
+        let mut size = WriteSize::default();
+        for operation in &success {
+            if let Some(Request::RequestPut(put)) = &operation.request {
+                size += WriteSize::new(put.key.len() + put.value.len(), 0);
+            }
+        }
+        self.quota.admit(size).await?;
         let count = success.len() as u64;
         let message = TxnRequest {
             success,

@@ -38,6 +38,24 @@ pub mod etcd_directory {
     }
 }
 
+pub mod make_mirror {
+    use crate::cluster::Cluster;
+    use crate::error::CommandError;
+    use crate::global::{GlobalOptions, Output};
+    use crate::make_mirror::MakeMirrorArguments;
+    use crate::output::Report;
+
+    /// Runs the command.
+    pub async fn run(
+        arguments: &MakeMirrorArguments,
+        output: Output,
+        cluster: &Cluster,
+        global: &GlobalOptions,
+    ) -> Result<Report, CommandError> {
+        crate::internal::make_mirror(&arguments.clone().into(), output, cluster, global).await
+    }
+}
+
 pub mod health {
     use crate::cluster::Cluster;
     use crate::error::CommandError;
@@ -86,7 +104,8 @@ mod tests {
     use crate::fan_out::EachArguments;
     use crate::global::GlobalOptions;
     use crate::snapshot::save;
-    use crate::{fault, health, migrate, status};
+    use crate::{fault, health, make_mirror, migrate, status};
+    use clap::{Args, FromArgMatches};
     use std::time::Duration;
 
     #[tokio::test(start_paused = true)]
@@ -96,6 +115,9 @@ mod tests {
         let from = vec![format!("unix://{}/absent.sock", path.display())];
         let global = GlobalOptions::of(from.clone(), Duration::from_secs(5), Default::default());
         let (cluster, mut file) = (&Cluster::new(&global).unwrap(), tempfile::tempfile().unwrap());
+        let mirror = make_mirror::MakeMirrorArguments::augment_args(clap::Command::new("mirror"));
+        let mirror =
+            FromArgMatches::from_arg_matches(&mirror.get_matches_from(["mirror", &from[0]])).unwrap();
         let each = EachArguments { cluster: false };
         let arguments = migrate::MigrateArguments {
             from,
@@ -106,6 +128,9 @@ mod tests {
         };
         let errors = [
             health::run(&health::HealthArguments { each }, cluster)
+                .await
+                .err(),
+            make_mirror::run(&mirror, crate::global::Output::Text, cluster, &global)
                 .await
                 .err(),
             migrate::run(&arguments, cluster, &global).await.err(),
