@@ -3,6 +3,8 @@
 //! A value is `k8s:enc:PROVIDER:VERSION:NAME:CIPHERTEXT`. The name may contain colons, as it does in k3s, and only the
 //! API server's configuration says where it ends.
 
+use crate::wire;
+
 /// Maximum length of an encryption provider and key name. Longer ones are truncated.
 const PROVIDER_BYTES_MAX: usize = 256;
 const CBC_BLOCK_BYTES: usize = 16;
@@ -20,6 +22,16 @@ pub fn is_same_key(one: &str, other: &str) -> bool {
     };
     let has_nonce = NONCE_PROVIDERS.iter().any(|name| one.starts_with(name));
     one == other || has_nonce && (extends(one, other) || extends(other, one))
+}
+
+/// Returns the key ID of a value that KMS v2 has encrypted: field 2 of its `EncryptedObject`.
+pub fn kms_key_id(value: &[u8]) -> Option<String> {
+    // The name of such a provider has no colon.
+    let mut parts = value
+        .strip_prefix(b"k8s:enc:kms:v2:")?
+        .splitn(2, |byte| *byte == b':');
+    let [id] = wire::pick(parts.nth(1)?, [2]).ok()?;
+    wire::string(Some(id?)).ok()
 }
 
 /// Returns `PROVIDER:VERSION:NAME` with the longest plausible name. `value` lacks the leading `k8s:enc:`.

@@ -29,3 +29,9 @@ pub use manager::field_managers;
 pub use metadata::{Metadata, OwnerReference, Ownership};
 pub use view::{hide_bookkeeping, hide_secrets};
 pub use yaml::to_yaml;
+
+/// Exports items for the other crates of this workspace, without a compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::encryption::kms_key_id;
+}

@@ -29,7 +29,7 @@ pub(crate) struct ArchivedHistory {
     pub(super) archive: Archive,
     scope: TimelineFilter,
     /// The lineage ID of the cluster that the archive is restricted to.
-    lineage: u64,
+    pub(super) lineage: u64,
     /// Sorted prefixes inside the queried range whose changes are not read.
     pub(crate) skipped: Vec<String>,
 }
@@ -94,6 +94,25 @@ impl ArchivedHistory {
     /// Returns the last archived revision, which after a rollback is not the highest one.
     pub(super) fn end(&self) -> Option<i64> {
         self.own_end().map(|last| last.revision)
+    }
+
+    /// Follows the cluster of `point` across gaps. `None` if a restore or a reinstallation went back before the point.
+    pub(super) fn end_after(&self, point: archive::RestorePoint) -> Option<HistoryPoint> {
+        let mut last = point;
+        for interval in self.archive.intervals() {
+            let timeline = interval.first.timeline;
+            if timeline.cluster_id != point.timeline.cluster_id {
+                continue;
+            } else if timeline.number > point.timeline.number && interval.first.revision < point.revision {
+                return None;
+            }
+            last = std::cmp::max_by_key(last, interval.last, |end| (end.timeline.number, end.revision));
+        }
+        Some(HistoryPoint {
+            revision: last.revision,
+            time_ms: last.time_ms,
+            origin: PointOrigin::Archive(last),
+        })
     }
 
     /// Waits until the archive has `revision`, unless its job appears to have stopped.

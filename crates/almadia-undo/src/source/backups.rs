@@ -20,6 +20,8 @@ pub(crate) struct BackupSeries {
     /// The names of the backups. Empty if the location is itself a snapshot, which has the index 0.
     names: Vec<String>,
     pub newest: Rc<SnapshotHistory>,
+    /// The lineage ID of the cluster that an undo writes to, or 0 if unknown.
+    pub(super) cluster_lineage: u64,
     /// The older backup that was used last. No more are kept, because each can take temporary space.
     older: RefCell<Option<(usize, Rc<SnapshotHistory>)>>,
 }
@@ -37,6 +39,7 @@ impl BackupSeries {
             identities,
             names,
             newest,
+            cluster_lineage: 0,
             older: RefCell::default(),
         }))
     }
@@ -118,16 +121,6 @@ impl BackupSeries {
              plan with --replan and without --plan-snapshot",
             self.place
         )))
-    }
-
-    /// Warns about a snapshot of another cluster. It is no error, because that cluster may be lost.
-    pub(super) fn check_lineage(&self, lineage: u64) {
-        if lineage != 0 && ![0, lineage].contains(&self.newest.lineage) {
-            tell_line(&format!(
-                "almadia: warning: {} is a snapshot of another cluster",
-                self.newest.path
-            ));
-        }
     }
 
     async fn at_revision(&self, revision: i64) -> Result<HistoryPoint, CommandError> {

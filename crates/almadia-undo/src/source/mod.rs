@@ -199,7 +199,51 @@ impl<'a> HistorySource<'a> {
             Self::Archived(history) => history.restrict_to(cluster_id, live::lineage(cluster).await?),
             Self::Backups(series) => live::lineage(cluster)
                 .await
-                .map(|lineage| series.check_lineage(lineage)),
+                .map(|lineage| series.cluster_lineage = lineage),
+        }
+    }
+
+    /// Whether the source and the cluster go back to the same bootstrap. Only Almadia records that.
+    pub fn shares_lineage(&self, point: HistoryPoint) -> Option<bool> {
+        let (source, cluster) = match self {
+            Self::Live(_) => return Some(true),
+            Self::Archived(history) => {
+                let timeline = point
+                    .archived()
+                    .filter(|point| !point.timeline.is_etcd())?
+                    .timeline;
+                (timeline.lineage, history.lineage)
+            }
+            Self::Backups(series) => (series.newest.lineage, series.cluster_lineage),
+        };
+        (source != 0 && cluster != 0).then_some(source == cluster)
+    }
+
+    /// The last point of an archive or a snapshot, if it continues the history of `point`.
+    pub fn end_after(&self, point: HistoryPoint) -> Option<HistoryPoint> {
+        let end = match self {
+            Self::Live(_) => return None,
+            Self::Archived(history) => history.end_after(point.archived()?)?,
+            Self::Backups(series) => series.latest(),
+        };
+        (end.revision > point.revision).then_some(end)
+    }
+
+    /// Passes the versions up to `point` in an archive or a snapshot to `visit`: those in the ranges, and maybe others.
+    pub async fn versions(
+        &self,
+        point: HistoryPoint,
+        ranges: &[KeyRange],
+        visit: VersionVisitor<'_>,
+    ) -> Result<(), CommandError> {
+        match (self, point.archived()) {
+            (Self::Archived(history), Some(point)) => {
+                history
+                    .archive
+                    .visit_versions(point, ranges, &mut |pair| visit(&pair))
+                    .await
+            }
+            _ => self.state(point, &prefix_range(b""), None, visit).await,
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
+use almadia_client::internal::{QuotaGuard, WriteSize};
 use almadia_client::login::Connection;
 use almadia_proto::almadia_v1::FailureCause;
 use almadia_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -89,6 +90,7 @@ pub(super) async fn check_permission(
 /// Applies the plan, and passes each step's result to `report` with the revision that wrote it, if any.
 pub(super) async fn apply(
     cluster: &Cluster,
+    quota: &mut QuotaGuard,
     plan: &mut Spool<UndoStep>,
     expired_leases: ExpiredLeasePolicy,
     report: &mut impl FnMut(&UndoStep, Option<i64>) -> Result<(), CommandError>,
@@ -104,6 +106,9 @@ pub(super) async fn apply(
             .iter()
             .map(|step| STAGE_PAUSE + Duration::from_millis(step.pause_ms))
             .fold(pause, Duration::max);
+        let mut size = WriteSize::default();
+        writes.iter().for_each(|step| size += step.size());
+        quota.admit(size).await?;
         let groups = writes.chunk_by(|one, next| one.group == next.group);
         let outcomes = join_all(groups.map(|group| apply_group(cluster, group, expired_leases))).await;
         for (step, revision) in outcomes.iter().flat_map(|(results, _)| results) {
@@ -168,7 +173,8 @@ async fn apply_group(
     (results, Ok(()))
 }
 
-async fn transact(
+/// Applies the steps in one transaction.
+pub(super) async fn transact(
     cluster: &Cluster,
     steps: &[UndoStep],
     results: &mut StepResults,

@@ -1,5 +1,6 @@
 //! Defines the flags of `almadia undo` and `almadia kube undo`.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use almadia_archive::point::{self, PointArguments};
@@ -109,6 +110,16 @@ pub(super) struct CommonArguments {
     /// objects do not come back, and references to owners among them are dropped.
     #[arg(long)]
     pub allow_partial: bool,
+    /// Use an archive, a snapshot or a saved plan although its content shows another cluster or another history.
+    #[arg(long)]
+    pub allow_other_cluster: bool,
+    /// Write although the plan may exhaust a member's storage quota. etcd then rejects the puts of all clients.
+    #[arg(long)]
+    pub ignore_quota: bool,
+    /// Let this API server check Kubernetes objects: dry-run each revert, read each write back, and roll back what it
+    /// cannot read. Needs kubectl in PATH.
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
     /// List every Kubernetes object and whole diffs, instead of ten objects with the same action and reason. JSON output
     /// always lists every object.
     #[arg(long)]
@@ -146,6 +157,7 @@ impl UndoArguments {
             prefix: self.kubernetes_prefix.clone(),
             layout,
             keys: self.options.clone(),
+            allows_other_cluster: self.common.allow_other_cluster,
             common: &self.common,
         })
     }
@@ -202,6 +214,7 @@ impl KubeUndoArguments {
             prefix: format!("/{}", layout.prefix().trim_matches('/')),
             layout,
             keys: KeyOptions::default(),
+            allows_other_cluster: self.common.allow_other_cluster,
             common: &self.common,
         })
     }

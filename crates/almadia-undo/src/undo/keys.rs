@@ -2,6 +2,7 @@
 
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
+use almadia_client::internal::QuotaGuard;
 
 use super::plan::RangeComparison;
 use super::report::Reporter;
@@ -22,6 +23,7 @@ impl KeyPlan {
     pub async fn apply(
         &mut self,
         cluster: &Cluster,
+        quota: &mut QuotaGuard,
         started_after: i64,
         is_resumed: bool,
         reporter: &mut Reporter,
@@ -33,6 +35,7 @@ impl KeyPlan {
         };
         apply::apply(
             cluster,
+            quota,
             &mut self.steps,
             self.comparison.rules.expired_leases,
             &mut report,

@@ -1,6 +1,6 @@
 //! Restores keys to an earlier state by writing new revisions: `almadia undo`.
 //!
-//! Planning and permission checks finish before the first write. A plan is determined by two revisions: the target
+//! Planning and its checks finish before the first write. A plan is determined by two revisions: the target
 //! revision, and the cluster's revision at planning time, from which the transaction guards are derived.
 
 mod apply;
@@ -11,6 +11,7 @@ mod kubernetes;
 mod overview;
 mod plan;
 mod progress;
+mod provenance;
 mod report;
 mod request;
 mod revisions;
@@ -25,6 +26,7 @@ use almadia_archive::point::{RequestedPoint, format_point, format_time, now_ms};
 use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::global::Output;
+use almadia_client::internal::{QuotaGuard, WriteSize};
 use almadia_client::key_range::KeyRange;
 use almadia_client::output::tell_line;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
@@ -42,6 +44,7 @@ use kubernetes::undo_point::UndoPointFinder;
 use kubernetes::{ObjectPlan, UndoTarget};
 use plan::{RangeComparison, RangeDiff};
 use progress::ProgressFile;
+use provenance::KeySample;
 use report::Reporter;
 pub(crate) use report::shell_word;
 use request::{UndoRequest, UndoSelection};
@@ -110,6 +113,8 @@ async fn execute<'a>(
             source: &source,
             live: &live,
             has_gaps: false,
+            is_continued: false,
+            sample: None,
             is_before_first_write: false,
         };
         let mut prepared = undo.prepare(revision).await;
@@ -125,14 +130,15 @@ async fn execute<'a>(
         tell_line("almadia: the cluster was compacted meanwhile; planning again");
         attempt += 1;
     };
+    let mut quota = undo.check_quota(&mut work, &plan, revision).await?;
     let command = match arguments.yes {
-        true => undo.apply(&mut work, plan, revision).await?,
+        true => undo.apply(&mut work, &mut quota, plan, revision).await?,
         false => undo.show(&mut work, &plan)?,
     };
     undo.reporter
         .text_notes
         .push(format!("The {}.", source.reach(&range).await));
-    undo.explain(&plan);
+    undo.explain(&plan, work);
     undo.reporter.finish(&plan, command)
 }
 
@@ -170,14 +176,19 @@ impl PlannedWrites {
         keys.chain(self.objects.iter_mut().map(ObjectPlan::steps))
     }
 
-    fn has_conflicts(&mut self) -> Result<bool, CommandError> {
-        let mut has_conflicts = false;
+    fn visit(&mut self, mut visit: impl FnMut(&UndoStep)) -> Result<(), CommandError> {
         for steps in self.steps() {
             while let Some(step) = steps.read()? {
-                has_conflicts |= step.action() == UndoAction::Conflict;
+                visit(&step);
             }
             steps.seek(0)?;
         }
+        Ok(())
+    }
+
+    fn has_conflicts(&mut self) -> Result<bool, CommandError> {
+        let mut has_conflicts = false;
+        self.visit(|step| has_conflicts |= step.action() == UndoAction::Conflict)?;
         Ok(has_conflicts)
     }
 }
@@ -193,6 +204,10 @@ struct UndoRun<'a> {
     has_gaps: bool,
     /// Whether the given time is before the cluster's first write.
     is_before_first_write: bool,
+    /// Whether the plan's revisions are those of an earlier run.
+    is_continued: bool,
+    /// Identifies the cluster in a saved plan.
+    sample: Option<KeySample>,
     cluster_id: u64,
     file: PlanFile,
     reporter: Reporter,
@@ -210,7 +225,54 @@ impl UndoRun<'_> {
             );
         }
         self.reject_later_deletion(&plan, current_revision).await?;
-        Ok((plan, self.work(&mut origin, &plan).await?))
+        let mut work = self.work(&mut origin, &plan).await?;
+        self.check_provenance(&origin, &plan, &mut work).await?;
+        // Only now, so that admission webhooks never see the objects of another cluster.
+        if let Some(objects) = &mut work.objects {
+            objects.consult(self.cluster).await?;
+        }
+        Ok((plan, work))
+    }
+
+    /// Refuses to apply a plan that does not fit. Returns the guard for its writes.
+    async fn check_quota(
+        &mut self,
+        work: &mut PlannedWrites,
+        plan: &SavedPlan,
+        current_revision: i64,
+    ) -> Result<QuotaGuard, CommandError> {
+        let (arguments, mut size, mut has_writes) = (self.request.common, WriteSize::default(), false);
+        // The steps for keys include those that an interrupted run has written.
+        let mut remaining = match &mut work.keys {
+            Some(keys) if plan.is_started || arguments.plan_revision.is_some() => {
+                Some(keys.comparison.with(self.cluster, current_revision).await?.steps)
+            }
+            _ => None,
+        };
+        let replaced_count = usize::from(remaining.is_some());
+        for steps in work.steps().skip(replaced_count).chain(&mut remaining) {
+            while let Some(step) = steps.read()? {
+                size += step.size();
+                has_writes |= step.is_write();
+            }
+            steps.seek(0)?;
+        }
+        if arguments.ignore_quota || !has_writes {
+            return Ok(QuotaGuard::default());
+        }
+        let quota = QuotaGuard::open(self.cluster).await;
+        match quota.objection(size) {
+            Some(cause) if arguments.yes => {
+                return Err(CommandError::failed(format!(
+                    "the plan does not fit, so nothing was written: {cause}"
+                )));
+            }
+            Some(cause) => self.reporter.notes.push(format!(
+                "The plan does not fit, so --yes will refuse it: {cause}."
+            )),
+            None => {}
+        }
+        Ok(quota)
     }
 
     /// Takes the revisions of the plan from an earlier run of the same command, or else from the arguments.
@@ -226,6 +288,7 @@ impl UndoRun<'_> {
                 && saved.is_continued(arguments.yes, now_ms())
         });
         if let Some(saved) = saved {
+            self.is_continued = true;
             self.narrow(saved.is_object_only);
             let resolved = self
                 .locate(RequestedPoint::Revision(saved.to_revision), saved.timeline)
@@ -438,12 +501,6 @@ impl UndoRun<'_> {
             Some(goal) => Some(ObjectPlan::new(source, self.cluster, request, origin, goal, rules).await?),
             None => None,
         };
-        self.reporter.notes.extend(
-            objects
-                .as_ref()
-                .and_then(|objects| objects.warning)
-                .map(str::to_owned),
-        );
         Ok(PlannedWrites { keys, objects })
     }
 
@@ -458,7 +515,7 @@ impl UndoRun<'_> {
             self.file.remove();
             return Ok(None);
         }
-        if let Err(error) = self.file.save(plan) {
+        if let Err(error) = self.save_plan(plan) {
             self.reporter.notes.push(format!(
                 "The plan could not be saved ({error}), so only the command below applies exactly this plan."
             ));
@@ -505,10 +562,11 @@ impl UndoRun<'_> {
     async fn apply(
         &mut self,
         work: &mut PlannedWrites,
+        quota: &mut QuotaGuard,
         mut plan: SavedPlan,
         current_revision: i64,
     ) -> Result<Option<String>, CommandError> {
-        let (arguments, reporter) = (self.request.common, &mut self.reporter);
+        let arguments = self.request.common;
         for steps in work.steps() {
             apply::check_permission(self.cluster, steps).await?;
         }
@@ -516,7 +574,7 @@ impl UndoRun<'_> {
         plan.saved_at_ms = now_ms();
         let resume = self.request.apply_command(&plan);
         let point = format_point(plan.to_revision, plan.to_time_ms);
-        tell_line(&match self.file.save(&plan) {
+        tell_line(&match self.save_plan(&plan) {
             Ok(()) => {
                 format!("almadia: going back to {point}; if interrupted, repeat the command or run: {resume}")
             }
@@ -525,6 +583,7 @@ impl UndoRun<'_> {
             ),
         });
         let identity = self.request.selection_identity(self.cluster_id);
+        let reporter = &mut self.reporter;
         if let Some(directory) = saved::state_directory()
             && let Ok((file, earlier)) = ProgressFile::open(&directory, &identity, &plan, current_revision)
         {
@@ -537,13 +596,22 @@ impl UndoRun<'_> {
             current_revision
         };
         if let Some(keys) = &mut work.keys {
-            let outcome = keys.apply(&cluster, started_after, was_started, reporter).await;
+            let outcome = keys
+                .apply(&cluster, quota, started_after, was_started, reporter)
+                .await;
             outcome.map_err(|error| stopped(&error, reporter.write_count()))?;
         }
         if let Some(objects) = &mut work.objects {
-            let outcome = objects.apply(&cluster, arguments.settle, reporter).await;
+            let outcome = objects.apply(&cluster, quota, arguments.settle, reporter).await;
             outcome.map_err(|error| stopped(&error, reporter.write_count()))?;
         }
+        self.conclude(&plan, current_revision).await;
+        Ok(self.reverse_command(work))
+    }
+
+    /// Removes the files of a plan that was applied by a run that began at `current_revision`.
+    async fn conclude(&mut self, plan: &SavedPlan, current_revision: i64) {
+        let reporter = &mut self.reporter;
         self.file.remove();
         reporter
             .progress
@@ -560,12 +628,10 @@ impl UndoRun<'_> {
             reporter.notes.push(note.to_owned());
         }
         // After a conflict or a failure, the copy may have the only remaining version of a key.
-        if !self.reporter.is_incomplete()
-            && let Some(file) = self.copy_file(plan.to_revision)
-        {
-            file.remove();
+        if !self.reporter.is_incomplete() {
+            let files = [self.copy_file(plan.to_revision), self.sample_file(plan)];
+            files.iter().flatten().for_each(CopyFile::remove);
         }
-        Ok(self.reverse_command(work))
     }
 
     fn reverse_command(&mut self, work: &PlannedWrites) -> Option<String> {
@@ -589,7 +655,10 @@ impl UndoRun<'_> {
     }
 
     /// Adds advice about the keys that are not written.
-    fn explain(&mut self, plan: &SavedPlan) {
+    fn explain(&mut self, plan: &SavedPlan, work: PlannedWrites) {
+        self.reporter
+            .notes
+            .extend(work.objects.into_iter().flat_map(|objects| objects.notes));
         if self.request.is_namespace() && !plan.is_object_only {
             self.reporter.notes.push(kubernetes::LIMITS.to_owned());
         }

@@ -24,6 +24,8 @@ pub(super) struct UndoRequest<'a> {
     pub prefix: String,
     pub layout: Layout,
     pub keys: KeyOptions,
+    /// Whether the user has accepted a source with another history.
+    pub allows_other_cluster: bool,
     pub common: &'a CommonArguments,
 }
 
@@ -157,6 +159,10 @@ impl UndoRequest<'_> {
             .extend(identities.map(|path| format!("--identity {}", shell_word(path.as_os_str().as_bytes()))));
         let formats = common.assume_readable.iter();
         flags.extend(formats.map(|format| format!("--assume-readable {}", shell_word(format.as_bytes()))));
+        let kubeconfig = common.kubeconfig.iter();
+        flags.extend(
+            kubeconfig.map(|path| format!("--kubeconfig {}", shell_word(path.as_os_str().as_bytes()))),
+        );
         let switches = [
             (self.keys.delete_created, "--delete-created"),
             (
@@ -166,6 +172,8 @@ impl UndoRequest<'_> {
             (common.live_leases == LiveLeasePolicy::Overwrite, OVERWRITE_LEASES),
             (common.overwrite, "--overwrite"),
             (common.allow_partial, "--allow-partial"),
+            (self.allows_other_cluster, "--allow-other-cluster"),
+            (common.ignore_quota, "--ignore-quota"),
             (
                 matches!(&self.subject, UndoSelection::Object(named) if !named.has_dependents),
                 "--no-dependents",

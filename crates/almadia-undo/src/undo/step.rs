@@ -1,5 +1,6 @@
 //! Decides what an undo does with one key.
 
+use almadia_client::internal::WriteSize;
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
@@ -64,6 +65,9 @@ pub(super) struct UndoStep {
     /// Lines that text output shows below the step, escaped for a terminal.
     #[prost(string, repeated, tag = "13")]
     pub details: Vec<String>,
+    /// The size of the value that the write replaces or deletes.
+    #[prost(uint32, tag = "14")]
+    pub replaced_bytes: u32,
 }
 
 /// The values of `--expired-leases`.
@@ -125,6 +129,17 @@ impl UndoStep {
     /// Whether the step changes its key.
     pub fn is_write(&self) -> bool {
         self.action() <= UndoAction::Delete
+    }
+
+    /// The space that the step takes in the store.
+    pub fn size(&self) -> WriteSize {
+        let [new, old] = [self.value.len(), self.replaced_bytes as usize].map(|bytes| self.key.len() + bytes);
+        match self.action() {
+            UndoAction::Restore => WriteSize::new(new, 0),
+            UndoAction::Revert => WriteSize::new(new, old),
+            UndoAction::Delete => WriteSize::new(0, old),
+            _ => WriteSize::default(),
+        }
     }
 
     /// Replaces the step's action with one that does not write.
@@ -216,6 +231,7 @@ pub(super) fn decide(
         lease,
         guard,
         frees_space,
+        replaced_bytes: size(&current).unwrap_or(0) as u32,
         ..UndoStep::default()
     };
     if action == UndoAction::Delete && !rules.deletes_created {

@@ -8,16 +8,16 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use super::content::{self, ObjectEditor, at};
+use super::immutable::{self, OnDifference};
 use super::inventory::{CLAIMS, Entry, SERVICES, VOLUMES};
-use super::observed::{self, FieldPath};
 use super::planner::{ObjectDecision, ObjectDecisions, Planner, WritePurpose};
-use super::{addresses, exclusive, helm, jobs, volumes};
+use super::{addresses, exclusive, helm, jobs, observed, volumes};
 use crate::undo::shell_word;
 
 /// The changes to one version before it is written.
 #[derive(Default)]
 pub(super) struct Amendment<'a> {
-    copies: Vec<(FieldPath, &'a Entry)>,
+    copies: Vec<(Vec<&'static str>, &'a Entry)>,
     edits: Vec<(Vec<String>, Option<Value>)>,
     /// What the user must know about the result.
     pub remarks: Vec<String>,
@@ -37,8 +37,8 @@ impl<'a> Amendment<'a> {
     }
 
     /// Takes a field from another version.
-    pub fn copy(&mut self, path: FieldPath, source: &'a Entry) {
-        self.copies.push((path, source));
+    pub fn copy(&mut self, path: &[&'static str], source: &'a Entry) {
+        self.copies.push((path.to_vec(), source));
     }
 
     /// Keeps what controllers have written since `earlier`.
@@ -53,6 +53,18 @@ impl<'a> Amendment<'a> {
                 self.remarks
                     .push(format!("keeps the autoscaler's replicas: {}", at(&new, path)));
             }
+        }
+        Ok(())
+    }
+
+    fn keep_immutable(&mut self, earlier: &Entry, current: &'a Entry) -> Result<(), CommandError> {
+        let versions = [earlier.object()?, current.object()?];
+        let kept = immutable::differences(earlier, &versions, OnDifference::Keep);
+        if !kept.is_empty() && !versions.contains(&Value::Null) {
+            kept.iter()
+                .for_each(|field| self.copy(&immutable::path(field), current));
+            self.remarks
+                .push(format!("keeps the immutable {}", kept.join(" and ")));
         }
         Ok(())
     }
@@ -89,8 +101,11 @@ pub(super) fn amendments<'a>(
             if content::is_same(&entry.value()?, &current.value()?) {
                 amendment
                     .copies
-                    .retain(|(path, _)| !matches!(path, ["status"] | [_, "finalizers"]));
+                    .retain(|(path, _)| !matches!(path[..], ["status"] | [_, "finalizers"]));
             }
+        }
+        if let Some(current) = planner.current.get(key) {
+            amendment.keep_immutable(entry, current)?;
         }
         match (&*entry.resource, purpose) {
             ("jobs", _) => jobs::amend(planner, *purpose, entry, amendment)?,

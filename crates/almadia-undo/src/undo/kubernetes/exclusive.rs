@@ -29,7 +29,9 @@ pub(super) fn check<'a>(
                 .filter(|name| !shared.contains(name));
             holders.extend(taken.map(|name| (name, &entry.key)));
         }
-        for entry in writes(verdicts, resource) {
+        // An existing Node keeps its own network.
+        let takes = |entry: &&Entry| resource != "minions" || planner.current.get(&entry.key).is_none();
+        for entry in writes(verdicts, resource).filter(takes) {
             let kept = held(planner.current.get(&entry.key))?;
             for name in held(Some(entry))?.iter().filter(|name| !kept.contains(name)) {
                 if let Some(holder) = holders.get(name) {

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use almadia_archive::key_range::contains;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
-use almadia_kube::{DEFINITIONS, DecodeError, Layout, Metadata, NAMESPACES, ObjectKey, OwnerReference};
+use almadia_kube::{DEFINITIONS, DecodeError, Kind, Layout, Metadata, NAMESPACES, ObjectKey, OwnerReference};
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 use serde_json::Value;
@@ -139,6 +139,13 @@ impl Entry {
         }
         let object = self.object()?;
         Ok(self.uids.get_or_init(|| content::uids(object)))
+    }
+
+    /// The object's kind, unless it is a custom one.
+    pub fn built_in_kind(&self) -> Option<&'static Kind> {
+        Kind::built_in()
+            .iter()
+            .find(|kind| kind.resource == self.resource)
     }
 
     /// Returns the UID, or `None` if it is unreadable.

@@ -256,12 +256,12 @@ impl<'a> UidAssignments<'a> {
         } else {
             UndoAction::Restore
         };
-        let shrinks = current
-            .map(Entry::value)
-            .transpose()?
-            .is_some_and(|current| value.len() < current.len());
+        let replaced = current.map(Entry::value).transpose()?.unwrap_or_default().len();
         Ok(UndoStep {
-            frees_space: shrinks && purpose == WritePurpose::Revert && entry.owners().is_empty(),
+            frees_space: value.len() < replaced
+                && purpose == WritePurpose::Revert
+                && entry.owners().is_empty(),
+            replaced_bytes: replaced as u32,
             guard: current.map_or(0, |current| current.mod_revision),
             value,
             ..UndoStep::new(key, action, &Vec::from_iter(remarks.chain(lost)).join(", ")).advising(advice)

@@ -6,14 +6,17 @@
 
 mod addresses;
 mod amend;
+mod api_checks;
 mod changes;
 mod content;
 mod deletion;
 mod exclusive;
 mod graph;
 pub(super) mod helm;
+mod immutable;
 mod inventory;
 mod jobs;
+mod kubectl;
 mod links;
 mod observed;
 mod order;
@@ -48,6 +51,7 @@ use super::{current_header, single};
 use crate::source::{HistoryPoint, HistorySource};
 use helm::HelmRelease;
 use inventory::{CLAIMS, Entry, Inventory, ObjectScope, SERVICES, VOLUMES};
+use kubectl::Kubectl;
 use planner::{Planner, WritePurpose};
 use round::RestoreRound;
 
@@ -82,8 +86,11 @@ pub(super) struct ObjectPlan {
     /// The revision of the planner's current state.
     revision: i64,
     round: RestoreRound,
-    /// A warning that the plan may be incomplete.
-    pub warning: Option<&'static str>,
+    /// What the plan may lack, and what was not checked.
+    pub notes: BTreeSet<String>,
+    api: Option<Kubectl>,
+    /// Why a write could not be read back. The run ends with this error once the objects have settled.
+    unread: Option<CommandError>,
 }
 
 /// Returns the range that contains all of the API server's keys.
@@ -187,7 +194,9 @@ impl ObjectPlan {
             round: RestoreRound::plan(&mut planner, revision)?,
             planner,
             revision,
-            warning,
+            notes: warning.into_iter().map(str::to_owned).collect(),
+            api: Kubectl::new(request.common.kubeconfig.as_deref(), cluster.timeout()),
+            unread: None,
         })
     }
 
@@ -254,7 +263,7 @@ impl ObjectPlan {
     async fn replan(&mut self, cluster: &Cluster) -> Result<(), CommandError> {
         self.refresh(cluster).await?;
         self.round = RestoreRound::plan(&mut self.planner, self.revision)?;
-        Ok(())
+        self.dry_run().await
     }
 
     /// Updates the current state. Returns whether an object that should stay was removed or marked for deletion.

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use super::amend::{Amendments, amendments};
 use super::content::{self, field, is_finalized_by_controller};
 use super::graph::OwnerGraph;
-use super::inventory::{CLAIMS, Entry, Inventory, SERVICES, VOLUMES};
+use super::immutable::{self, OnDifference};
+use super::inventory::{CLAIMS, Entry, Inventory, VOLUMES};
 use super::readable::CrdVersions;
 use super::{UndoTarget, helm, jobs, stalled};
 use crate::undo::step::{
@@ -23,12 +24,8 @@ const OVERWRITE_ADVICE: &str =
     "Existing objects that differ are kept; --overwrite gives them their earlier content.";
 const ENCRYPTED_ADVICE: &str =
     "The owners of encrypted objects are unknown; 'almadia kube undo KIND/NAME' restores such an object.";
-/// Immutable fields that bind an object to another resource.
-const BINDINGS: [(&str, &str); 3] = [
-    (CLAIMS, "volumeName"),
-    (SERVICES, "clusterIP"),
-    ("pods", "nodeName"),
-];
+const IMMUTABLE_ADVICE: &str = "Only a new object can have other immutable fields: delete the object with kubectl, and \
+    undo again with this plan's --to-revision.";
 
 /// Why an object is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -248,6 +245,7 @@ impl Planner {
             UndoStep {
                 guard: current.mod_revision,
                 frees_space: true,
+                replaced_bytes: current.value()?.len() as u32,
                 ..UndoStep::new(key, UndoAction::Delete, "")
             }
         })
@@ -340,8 +338,8 @@ impl Planner {
                 true => step(UndoAction::Conflict, CHANGED),
                 false => step(UndoAction::Keep, "it exists with other content").advising(OVERWRITE_ADVICE),
             }
-        } else if let Some(reason) = irreversible(earlier, current)? {
-            step(UndoAction::Fail, &reason)
+        } else if let Some(step) = irreversible(earlier, current)? {
+            step
         } else if self.has_changed(current)? {
             step(UndoAction::Conflict, CHANGED)
         } else {
@@ -460,25 +458,42 @@ impl Planner {
     }
 }
 
-/// Returns the reason, if any, why the current version cannot be replaced by the earlier one.
-fn irreversible(earlier: &Entry, current: &Entry) -> Result<Option<String>, CommandError> {
+/// Returns the step to report if the current version cannot be replaced by the earlier one.
+fn irreversible(earlier: &Entry, current: &Entry) -> Result<Option<UndoStep>, CommandError> {
     let (old, new) = (earlier.value()?, current.value()?);
-    if earlier.resource == DEFINITIONS {
-        let version = CrdVersions::new(&old, &new).and_then(|definition| definition.missing_version);
-        return Ok(
-            version.map(|version| format!("objects may be stored in the version {version}, which it lacked"))
-        );
+    if earlier.resource == DEFINITIONS
+        && let Some(version) = CrdVersions::new(&old, &new).and_then(|definition| definition.missing_version)
+    {
+        let reason = format!("objects may be stored in the version {version}, which it lacked");
+        return Ok(Some(UndoStep::new(&earlier.key, UndoAction::Fail, &reason)));
     }
-    let binding = BINDINGS
-        .iter()
-        .find(|(resource, _)| *resource == earlier.resource);
-    Ok(binding.and_then(|(_, name)| {
-        let [old, new] = [&old, &new].map(|value| field(value, &format!("/spec/{name}")));
-        // A volume or a node that was assigned since is kept.
-        let is_kept = old.is_null() && *name != "clusterIP";
-        (new.is_string() && old != new && !is_kept)
-            .then(|| format!("it now has another {name}, which cannot be changed"))
-    }))
+    let Some(mut versions) = content::contents(&old, &new) else {
+        return Ok(None);
+    };
+    // What is immutable can depend on the current status.
+    let status = field(&new, "/status");
+    versions
+        .iter_mut()
+        .for_each(|object| object["status"] = status.clone());
+    let [refused, kept] = [OnDifference::Refuse, OnDifference::Keep]
+        .map(|treatment| immutable::differences(earlier, &versions, treatment));
+    let [old, new] = immutable::without(versions, &kept);
+    let (action, fields) = match refused.is_empty() {
+        false => (UndoAction::Fail, refused),
+        true if old == new && !kept.is_empty() => (UndoAction::Skip, kept),
+        true => return Ok(None),
+    };
+    let reason = format!("it now has another {}, which is immutable", fields.join(" and "));
+    // Deleting one of these would destroy data.
+    let holds_data = [CLAIMS, VOLUMES, DEFINITIONS].contains(&&*earlier.resource);
+    let advice = if holds_data || action == UndoAction::Skip {
+        ""
+    } else {
+        IMMUTABLE_ADVICE
+    };
+    Ok(Some(
+        UndoStep::new(&earlier.key, action, &reason).advising(advice),
+    ))
 }
 
 /// Whether a claim or a volume was bound after the earlier version.

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::prefix_range;
+use almadia_kube::internal::kms_key_id;
 use almadia_kube::{DecodeError, Kind, Metadata, is_same_key};
 use bytes::Bytes;
 use serde_json::Value;
@@ -31,16 +32,23 @@ pub(super) async fn retired(
 ) -> Result<HashMap<Bytes, UndoStep>, CommandError> {
     let (mut verdicts, mut skipped) = (HashMap::new(), HashMap::new());
     for entry in planner.selected.iter().filter_map(|key| planner.earlier.get(key)) {
-        let format = format_of(&entry.resource, &entry.metadata);
-        let Some(format) =
-            format.filter(|format| !assumed.iter().any(|name| is_same_key(name.trim(), format)))
-        else {
+        let Some(provider) = format_of(&entry.resource, &entry.metadata) else {
             continue;
         };
-        let case = (&entry.resource, format);
+        let format = &with_key_id(provider, &entry.value()?);
+        if assumed
+            .iter()
+            .any(|name| name.trim() == format || is_same_key(name.trim(), provider))
+        {
+            continue;
+        }
+        let case = (&entry.resource, format.clone());
         if !verdicts.contains_key(&case) {
             let directory = planner.earlier.scope.layout.directory(&entry.resource);
-            verdicts.extend([(case, is_used(cluster, &directory, &entry.resource, format).await?)]);
+            verdicts.extend([(
+                case.clone(),
+                is_used(cluster, &directory, &entry.resource, format).await?,
+            )]);
         }
         let what = if entry.is_encrypted() {
             "encryption key"
@@ -82,6 +90,11 @@ fn format_of<'a>(resource: &str, metadata: &'a Result<Metadata, DecodeError>) ->
     }
 }
 
+/// A KMS rotates its keys under one provider name, so only the key ID tells them apart.
+fn with_key_id(format: &str, value: &[u8]) -> String {
+    kms_key_id(value).map_or_else(|| format.to_owned(), |id| format!("{format}:{id}"))
+}
+
 /// Returns whether any stored object of the resource uses the format, or `None` if there are no objects.
 async fn is_used(
     cluster: &Cluster,
@@ -97,7 +110,7 @@ async fn is_used(
         match pager.next().await {
             Ok(Some(pair)) => {
                 is_used = format_of(resource, &Metadata::parse(&pair.value))
-                    .map(|found| is_same_key(found, format))
+                    .map(|found| is_same_key(&with_key_id(found, &pair.value), format))
                     .or(is_used);
             }
             Err(error) if !is_denied(&error) => return Err(error),

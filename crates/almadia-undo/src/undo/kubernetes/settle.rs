@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
+use almadia_client::internal::QuotaGuard;
 use almadia_client::output::tell_line;
 use bytes::Bytes;
 
@@ -34,17 +35,24 @@ impl ObjectPlan {
     pub async fn apply(
         &mut self,
         cluster: &Cluster,
+        quota: &mut QuotaGuard,
         settle: Option<Duration>,
         reporter: &mut Reporter,
     ) -> Result<(), CommandError> {
         let (mut reported, mut quiet) = (ReportedActions::new(), QUIET);
-        // An interrupted run may have written everything, but not have watched it.
+        // An interrupted run may have written everything, but not have watched it or read it back.
         let mut is_settled = !self.round.has_writes
             && self
                 .planner
                 .selected
                 .iter()
                 .all(|key| self.planner.planned.is_intact(key) == self.planner.current.is_intact(key));
+        if self
+            .read_back(cluster, &self.planner.planned.clone(), reporter)
+            .await?
+        {
+            self.replan(cluster).await?;
+        }
         for _ in 0..ROUNDS_MAX {
             if is_settled && !self.round.has_writes {
                 break;
@@ -53,7 +61,7 @@ impl ObjectPlan {
                 quiet = EXPOSED_QUIET;
             }
             let is_complete = apply::reserve(cluster, &self.round.reservations).await?
-                && self.write(cluster, &mut reported, reporter).await?;
+                && self.write(cluster, quota, &mut reported, reporter).await?;
             is_settled = is_complete && self.watch(cluster, settle.unwrap_or(quiet)).await?;
             self.replan(cluster).await?;
         }
@@ -70,13 +78,14 @@ impl ObjectPlan {
             reporter.step(&step, None)?;
         }
         reporter.verified_revision = Some(self.revision);
-        Ok(())
+        self.unread.take().map_or(Ok(()), Err)
     }
 
-    /// Applies the round and reports its writes. Returns whether all guards held.
+    /// Applies the round and reports its writes. Returns whether all of them stand.
     async fn write(
         &mut self,
         cluster: &Cluster,
+        quota: &mut QuotaGuard,
         reported: &mut ReportedActions,
         reporter: &mut Reporter,
     ) -> Result<bool, CommandError> {
@@ -114,8 +123,12 @@ impl ObjectPlan {
             reported.insert(key, (step.action(), count));
             reporter.step(&step, revision)
         };
-        apply::apply(cluster, &mut self.round.steps, expired_leases, &mut report).await?;
-        Ok(is_complete)
+        let outcome = apply::apply(cluster, quota, &mut self.round.steps, expired_leases, &mut report).await;
+        let has_rolled_back = self
+            .read_back(cluster, &self.planner.current.clone(), reporter)
+            .await;
+        outcome?;
+        Ok(!has_rolled_back? && is_complete)
     }
 
     /// Returns true if no object is deleted for `quiet`. Otherwise returns false once the deletions pause, because an

@@ -61,13 +61,72 @@ fn revert_keeps_what_controllers_have_written() {
             Value::Null,
         ),
     ] {
-        let good = format!("{path} spec.field=1");
-        let planner = check(&[&good], &[&format!("{path} spec.field=2 {later}")], "Revert a");
-        assert_eq!(planner.field(path, "/spec/field"), 1);
+        let good = format!("{path} spec={{}} field=1");
+        let planner = check(
+            &[&good],
+            &[&format!("{path} spec={{}} field=2 {later}")],
+            "Revert a",
+        );
+        assert_eq!(planner.field(path, "/field"), 1);
         assert_eq!(planner.field(path, pointer), expected, "{later}");
         let is_same = content::is_same(&pair(&good).value, &pair(&format!("{good} {later}")).value);
         assert_eq!(is_same, !expected.is_null(), "{later}");
     }
+}
+
+#[test]
+fn immutable_fields_stay_as_they_are() {
+    for (path, both, field, action, expected) in [
+        ("minions/a", "a=1", "spec.providerID", "Revert a", 2),
+        (
+            "persistentvolumeclaims/n/a",
+            "a=1",
+            "spec.resources",
+            "Revert a",
+            2,
+        ),
+        ("rolebindings/n/a", "a=1", "roleRef", "Fail a", 2),
+        (
+            "a.io/rolebindings/n/a",
+            "kind='RoleBinding'",
+            "roleRef",
+            "Revert a",
+            1,
+        ),
+        ("secrets/n/a", "immutable=true", "data", "Fail a", 2),
+        ("secrets/n/a", "immutable=false", "data", "Revert a", 1),
+        (
+            "jobs/n/a",
+            "spec.suspend=true",
+            "spec.template.spec.nodeSelector",
+            "Revert a",
+            1,
+        ),
+        (
+            "jobs/n/a",
+            "spec.suspend=true status.startTime=1",
+            "spec.template.spec.nodeSelector",
+            "Fail a",
+            2,
+        ),
+    ] {
+        let [old, new] = [1, 2].map(|value| format!("{path} {both} other={value} {field}={value}"));
+        let pointer = format!("/{}", field.replace('.', "/"));
+        assert_eq!(
+            check(&[&old], &[&new], action).field(path, &pointer),
+            expected,
+            "{new}"
+        );
+        let cancelled = check(&[&old], &[&format!("{new} !")], "Revert a");
+        assert_eq!(cancelled.field(path, &pointer), expected, "{new}");
+    }
+    let [old, new] = ["minions/a spec.podCIDRs=['x']", "minions/a spec.podCIDRs=['y']"];
+    check(&[old], &[new], "Fail a");
+    check(
+        &[old],
+        &[&format!("{new} other=2"), &old.replace("/a", "/b")],
+        "Revert a",
+    );
 }
 
 #[test]
