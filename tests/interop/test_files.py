@@ -154,3 +154,6 @@ def test_unusable_ca_file_is_an_error_at_once(file, s3, piped):
     addresses = f"--listen-client-urls={free_url()} --listen-peer-urls={free_url()}"
     for line in "witness check", "backup list", "backup follow", "du --from", f"server {addresses} --witness":
         assert f"SSL_CERT_FILE {file}" in piped(f"{line} s3://folder", codes=[1, 2], **s3, SSL_CERT_FILE=file).decode()
+    for line, code in ("get key", 3), ("backup follow place", 2):
+        error = piped(f"{line} --endpoints {s3['AWS_ENDPOINT_URL']} --timeout 1h", codes=[code], SSL_CERT_FILE=file)
+        assert f"SSL_CERT_FILE {file}" in error.decode()

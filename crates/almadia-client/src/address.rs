@@ -40,6 +40,14 @@ impl Address {
     }
 }
 
+/// Fails if every address needs a TLS file that is unusable. The files are read once, so no retry can help.
+pub fn check_tls_files(addresses: &[Address]) -> Result<(), CommandError> {
+    match addresses {
+        [first, ..] if addresses.iter().all(|address| address.is_tls) => first.security.connector().map(drop),
+        _ => Ok(()),
+    }
+}
+
 /// Parses a list of endpoints.
 pub fn addresses(endpoints: &[String], security: &Security) -> Result<Vec<Address>, CommandError> {
     let addresses = endpoints

@@ -29,6 +29,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use super::address::check_tls_files;
 use super::dial::{DialError, PendingConnection, innermost};
 use super::error::CommandError;
 use super::error_class::{ErrorClass, classify, is_damaged_member, refused};
@@ -282,7 +283,7 @@ impl Cluster {
             failures.record(&self.addresses[member].authority, failure)?;
             let begin_until = deadline - answer_time;
             if (turn + 1) % count == 0 {
-                if failures.damaged.is_some() {
+                if failures.damaged.is_some() || check_tls_files(&self.addresses).is_err() {
                     break;
                 }
                 let time_left = begin_until.saturating_duration_since(Instant::now());

@@ -1,5 +1,6 @@
 //! Exports items for the other crates of this workspace, without a compatibility promise.
 
+pub use crate::address::check_tls_files;
 pub use crate::broadcast::{EndpointResponse, statuses};
 pub use crate::fault::request::inject_fault;
 pub use crate::file_argument::{SpaceArguments, choose_snapshot, named_path, read_input, write_snapshot};

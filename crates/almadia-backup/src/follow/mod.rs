@@ -27,7 +27,7 @@ use almadia_archive::location::BackupLocation;
 use almadia_archive::point::{RequestedPoint, format_time, parse_time};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
-use almadia_client::internal::named_path;
+use almadia_client::internal::{check_tls_files, named_path};
 use almadia_client::interrupt::Interrupt;
 use almadia_client::output::Report;
 use bytes::Bytes;
@@ -157,6 +157,7 @@ pub(crate) async fn run(arguments: &FollowArguments, cluster: &Cluster) -> Resul
 
 impl<'a> FollowJob<'a> {
     fn new(arguments: &FollowArguments, cluster: &'a Cluster) -> Result<Self, CommandError> {
+        check_tls_files(cluster.addresses())?;
         let place = BackupLocation::open(&arguments.place, REQUEST_RETRY_MAX)?;
         let mut excluded = arguments.exclude.clone();
         excluded.sort_unstable();

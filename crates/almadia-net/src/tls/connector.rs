@@ -145,10 +145,15 @@ impl Connector {
             })?),
             Trust::Anybody => None,
         };
-        sources.extend(bundle.as_ref().map(|path| ConfiguredFile::new("--cacert", path)));
+        let flag = if files.trust == Trust::System {
+            "SSL_CERT_FILE"
+        } else {
+            "--cacert"
+        };
+        sources.extend(bundle.as_ref().map(|path| ConfiguredFile::new(flag, path)));
         let flags = TlsFlagNames {
             shown,
-            trusted: bundle.map_or(TrustSource::Anybody, |_| TrustSource::File("--cacert".to_owned())),
+            trusted: bundle.map_or(TrustSource::Anybody, |_| TrustSource::File(flag.to_owned())),
             revoked: None,
         };
         let live = Reloadable::open(sources, move |contents| {
