@@ -118,7 +118,7 @@ pub(super) struct CommonArguments {
     pub ignore_quota: bool,
     /// Let this API server check Kubernetes objects: dry-run each revert, read each write back, and roll back what it
     /// cannot read. Needs kubectl in PATH.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = almadia_client::internal::named_path())]
     pub kubeconfig: Option<PathBuf>,
     /// List every Kubernetes object and whole diffs, instead of ten objects with the same action and reason. JSON output
     /// always lists every object.
