@@ -21,4 +21,5 @@ pub mod internal {
         copy_snapshot, is_stream, newest_snapshot, open_input, open_snapshot, snapshots_in,
     };
     pub use crate::space::{GuardedDisk, SpaceGuard, SpaceReserve, VolumeSpace, check_space};
+    pub use crate::etcd::read::records_from;
 }

@@ -4,7 +4,7 @@
 
 mod bbolt;
 mod directory;
-mod read;
+pub(crate) mod read;
 mod status;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,8 @@
 use super::bbolt::Reader;
 use super::{
     ALARMS, AUTH, AUTH_ENABLED, AUTH_REVISION, FINISHED_COMPACTION, HISTORY_HASH, KEYS, LEASES, META, QUOTAS,
-    ROLES, ReadError, SCHEDULED_COMPACTION, STORAGE_VERSION, USERS, damaged, decode_position, is_cut_over,
+    ROLES, ReadError, SCHEDULED_COMPACTION, STORAGE_VERSION, USERS, damaged, decode_position,
+    encode_position, is_cut_over,
 };
 use almadia_command::{
     ImportedAuth, ImportedRole, ImportedUser, LeaseId, MemberId, Permission, Quota, QuotaList, Revision,
@@ -97,15 +98,7 @@ impl<F: Read + Seek> EtcdSnapshot<F> {
     /// # Errors
     /// See [`EtcdSnapshot::open`].
     pub fn records(&mut self) -> Result<impl Iterator<Item = Result<Record, ReadError>>, ReadError> {
-        let entries = self.reader.bucket(KEYS)?.ok_or(ReadError::NotEtcd(KEYS))?;
-        // `etcdutl snapshot restore --bump-revision` leaves an empty entry.
-        let changes = entries.filter(|entry| !entry.as_ref().is_ok_and(|entry| entry.value.is_empty()));
-        Ok(changes.map(|entry| {
-            let entry = entry?;
-            let (position, is_tombstone) = decode_position(&entry.key)?;
-            record_of(position, is_tombstone, &decode(entry.value, "a key")?)
-                .ok_or_else(|| damaged(format!("the change at revision {} is invalid", position.0)))
-        }))
+        records_from(self, Revision(0))
     }
 
     fn auth(&mut self) -> Result<ImportedAuth, ReadError> {
@@ -137,6 +130,28 @@ impl<F: Read + Seek> EtcdSnapshot<F> {
             .map(|entry| entry.and_then(|entry| convert(entry.key, entry.value)))
             .collect()
     }
+}
+
+/// Like [`EtcdSnapshot::records`], but begins at the revision `first` without reading the earlier ones.
+pub fn records_from<F: Read + Seek>(
+    snapshot: &mut EtcdSnapshot<F>,
+    first: Revision,
+) -> Result<impl Iterator<Item = Result<Record, ReadError>>, ReadError> {
+    let mut entries = snapshot.reader.bucket(KEYS)?.ok_or(ReadError::NotEtcd(KEYS))?;
+    let start = encode_position((first, 0), false);
+    entries.descend_to(&start)?;
+    // `etcdutl snapshot restore --bump-revision` leaves an empty entry.
+    let changes = entries.filter(move |entry| {
+        !entry
+            .as_ref()
+            .is_ok_and(|entry| entry.value.is_empty() || entry.key < start)
+    });
+    Ok(changes.map(|entry| {
+        let entry = entry?;
+        let (position, is_tombstone) = decode_position(&entry.key)?;
+        record_of(position, is_tombstone, &decode(entry.value, "a key")?)
+            .ok_or_else(|| damaged(format!("the change at revision {} is invalid", position.0)))
+    }))
 }
 
 /// Converts an etcd key-value pair to a record. Returns `None` if the key is empty or the revision does not match.

@@ -232,6 +232,13 @@ proptest! {
         let entries: Vec<_> = sizes.into_iter().map(|((byte, key), value)| (vec![byte; key], vec![!byte; value])).collect();
         let file = with_bucket(KEYS, entries.iter().map(|(key, value)| (&key[..], &value[..])));
         let mut reader = Reader::open(Cursor::new(&file))?;
+        for (at, (key, _)) in entries.iter().enumerate().step_by(7) {
+            let mut rest = reader.bucket(KEYS)?.unwrap();
+            rest.descend_to(key)?;
+            let count = rest.map(Result::unwrap).count();
+            // No leaf has more than 20 of these entries.
+            prop_assert!((entries.len() - at..entries.len() - at + 20).contains(&count));
+        }
         let read = reader.bucket(KEYS)?.unwrap().map(Result::unwrap);
         prop_assert!(read.map(|entry| (entry.key.to_vec(), entry.value.to_vec())).eq(entries));
         let mut rest = &file[..];

@@ -162,6 +162,18 @@ impl Node {
         })
     }
 
+    fn child(&self, at: usize) -> u64 {
+        (&self.page[at + ELEMENT_BYTES - size_of::<u64>()..]).get_u64_le()
+    }
+
+    /// Returns the lower bound of the keys in a branch's child.
+    fn first_key_of(&self, number: usize) -> Option<&[u8]> {
+        let element = &self.page[HEADER_BYTES + number * ELEMENT_BYTES..];
+        let mut fields = element;
+        let [offset, len] = [(); 2].map(|()| fields.get_u32_le() as usize);
+        element.get(offset..)?.get(..len)
+    }
+
     fn entry(&mut self, at: usize) -> Result<Entry, ReadError> {
         let mut element = &self.page[at..];
         let is_bucket = element.get_u32_le() & BUCKET_ELEMENT != 0;
@@ -183,6 +195,22 @@ impl Node {
 }
 
 impl<F: Read + Seek> Entries<'_, F> {
+    /// Moves a new iterator to the leaf that `key` belongs in. Smaller keys of that leaf are still returned.
+    pub(crate) fn descend_to(&mut self, key: &[u8]) -> Result<(), ReadError> {
+        while let Some(node) = self.path.last_mut().filter(|node| !node.is_leaf) {
+            let later_children = node.elements.clone().skip(1);
+            let skipped = later_children
+                .take_while(|number| node.first_key_of(*number).is_some_and(|first| first <= key));
+            let Some(number) = node.elements.nth(skipped.count()) else {
+                break;
+            };
+            let child = node.child(HEADER_BYTES + number * ELEMENT_BYTES);
+            let page = self.read_page(child)?;
+            self.path.push(Node::new(page)?);
+        }
+        Ok(())
+    }
+
     fn advance(&mut self) -> Result<Option<Entry>, ReadError> {
         while let Some(node) = self.path.last_mut() {
             let Some(at) = node
@@ -200,7 +228,7 @@ impl<F: Read + Seek> Entries<'_, F> {
                 }
                 return Ok(Some(entry));
             }
-            let child = (&node.page[at + ELEMENT_BYTES - size_of::<u64>()..]).get_u64_le();
+            let child = node.child(at);
             let page = self.read_page(child)?;
             self.path.push(Node::new(page)?);
         }
