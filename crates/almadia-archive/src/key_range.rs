@@ -4,11 +4,7 @@ use almadia_client::key_range::KeyRange;
 
 /// Whether the range includes the key.
 pub fn contains(range: &KeyRange, key: &[u8]) -> bool {
-    match &range.end[..] {
-        [] => key == range.key,
-        [0] => key >= &range.key[..],
-        end => key >= &range.key[..] && key < end,
-    }
+    almadia_client::internal::range_contains(range, key)
 }
 
 /// Whether some key of the range has the prefix.

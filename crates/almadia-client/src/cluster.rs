@@ -130,6 +130,14 @@ impl Cluster {
         }
     }
 
+    /// Like [`Self::again`], but begins with the member that responded last.
+    pub(crate) fn again_at_last_member(&self) -> Self {
+        Self {
+            last: Mutex::new((self.last.lock().expect("no panic holds it").0, None)),
+            ..self.again()
+        }
+    }
+
     /// Sets the per-member and overall timeouts.
     #[must_use]
     pub fn with_attempt_max(mut self, attempt_max: Duration, timeout: Duration) -> Self {

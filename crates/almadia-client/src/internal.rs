@@ -2,9 +2,12 @@
 
 pub use crate::address::check_tls_files;
 pub use crate::broadcast::{EndpointResponse, statuses};
+pub use crate::etcd_history::budget::is_etcd;
+pub use crate::etcd_history::reader::HistoryReader;
 pub use crate::fault::request::inject_fault;
 pub use crate::file_argument::{SpaceArguments, choose_snapshot, named_path, read_input, write_snapshot};
 pub use crate::make_mirror::command::{MirrorArguments, make_mirror};
 pub use crate::migrate::command::{MigrateArguments, migrate};
 pub use crate::quota_guard::{QuotaGuard, WriteSize};
+pub use crate::range_pager::{RangePager, range_contains};
 pub use crate::request_failure::RequestFailure;

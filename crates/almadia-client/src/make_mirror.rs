@@ -3,42 +3,37 @@
 //! Each revision is applied to the destination in one transaction, in order. Leases are not copied. No other client may
 //! write the mirrored keys on the destination.
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::time::Duration;
 
 use crate::file_argument::named_path;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::request_op::Request;
-use almadia_proto::etcdserverpb::{
-    DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchResponse,
-};
-use almadia_proto::mvccpb::event::EventType;
-use almadia_proto::mvccpb::{Event, KeyValue};
+use almadia_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
+use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 use serde_json::json;
-use tokio::sync::mpsc;
-use tonic::Streaming;
 
 use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
-use super::follow::{NextStep, ResumableStream, follow};
-use super::get;
+use super::etcd_history::current_header;
+use super::etcd_history::reader::HistoryReader;
 use super::global::{GlobalOptions, Output};
+use super::interrupt::Interrupt;
 use super::key_range::{KeyRange, prefix_range};
 use super::login::{Login, LoginArguments};
 use super::output::{Report, print_on};
+use super::range_pager::RangePager;
 use super::tls::TlsArguments;
 use super::watch;
 use crate::quota_guard::{QuotaGuard, WriteSize};
 
-/// Keys per page when reading.
-const PAGE_KEYS: i64 = 1000;
 /// Size at which a transaction is split, to stay below the request limit of 1.5 MiB.
 const TRANSACTION_BYTES_MAX: usize = 1024 * 1024;
-/// Maximum number of watch responses queued for the destination before the watch pauses.
-const WAITING_MAX: usize = 64;
 /// Interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -123,36 +118,29 @@ async fn mirror(
     cluster: &Cluster,
 ) -> Result<Report, CommandError> {
     let range = prefix_range(arguments.prefix.as_bytes());
-    let from = match arguments.rev {
-        0 => copy.take_all(&range, cluster).await? + 1,
-        revision => revision,
+    let mut reader = match arguments.rev {
+        0 => copy.take_all(&range, cluster).await?,
+        revision => HistoryReader::open(cluster, &range, revision.max(1)).await?,
     };
-    let (sender, mut changes) = mpsc::channel(WAITING_MAX);
-    let mut watched = SourceWatch {
-        request: WatchCreateRequest {
-            key: range.key,
-            range_end: range.end,
-            start_revision: from,
-            ..WatchCreateRequest::default()
-        },
-        changes: sender,
-        asking: None,
-    };
-    let mut reports = tokio::time::interval(REPORT_INTERVAL);
-    let copying = async {
+    let (mut interrupt, mut reports) = (Interrupt::new()?, tokio::time::interval(REPORT_INTERVAL));
+    let count = Cell::new(copy.count);
+    let mut copying = pin!(async {
         loop {
-            tokio::select! {
-                Some(events) = changes.recv() => copy.take(events).await?,
-                _ = reports.tick() => show(output, copy.count)?,
-                else => return Ok::<(), CommandError>(()),
+            let next = reader.next_resuming(cluster).await?;
+            for revision in next.map_err(|compacted| watch::overtaken(reader.reached() + 1, compacted))? {
+                let pairs = revision.changes.iter().filter_map(|change| change.kv.as_ref());
+                copy.write(pairs.map(|pair| copy.change(pair)).collect()).await?;
+                count.set(copy.count);
             }
         }
-    };
-    tokio::select! {
-        ended = follow(&mut watched, cluster) => ended?,
-        ended = copying => ended?,
+    });
+    loop {
+        tokio::select! {
+            failed = &mut copying => return failed,
+            _ = reports.tick() => show(output, count.get())?,
+            _ = interrupt.wait() => return Ok(Report::printed()),
+        }
     }
-    Ok(Report::printed())
 }
 
 fn show(output: Output, count: u64) -> Result<(), CommandError> {
@@ -192,37 +180,16 @@ impl MirrorWriter {
         })
     }
 
-    /// Copies all current keys; returns their revision.
-    async fn take_all(&mut self, range: &KeyRange, cluster: &Cluster) -> Result<i64, CommandError> {
-        let mut message = RangeRequest {
-            key: range.key.clone(),
-            range_end: range.end.clone(),
-            limit: PAGE_KEYS,
-            ..RangeRequest::default()
-        };
-        loop {
-            let answer = get::range(&message, cluster).await?;
-            if message.revision == 0 {
-                message.revision = answer.header.map_or(0, |header| header.revision);
-            }
-            let last = answer.kvs.last().map(|pair| pair.key.clone());
-            self.write(answer.kvs.iter().map(|pair| self.put(pair)).collect())
-                .await?;
-            match last {
-                Some(last) if answer.more => message.key = [&last[..], b"\0"].concat().into(),
-                _ => return Ok(message.revision),
-            }
-        }
-    }
-
-    /// Copies changes, keeping those of the same revision together.
-    async fn take(&mut self, events: Vec<Event>) -> Result<(), CommandError> {
-        let revision = |event: &Event| event.kv.as_ref().map(|pair| pair.mod_revision);
-        for together in events.chunk_by(|a, b| revision(a) == revision(b)) {
-            self.write(together.iter().filter_map(|event| self.change(event)).collect())
+    /// Copies all current keys, and returns the changes that follow.
+    async fn take_all(&mut self, range: &KeyRange, cluster: &Cluster) -> Result<HistoryReader, CommandError> {
+        let revision = current_header(cluster).await?.revision;
+        let later = HistoryReader::open_at_head(cluster, range, revision + 1).await?;
+        let mut pager = RangePager::new(cluster, range, revision, false);
+        while let page @ [_, ..] = &pager.next_page().await?[..] {
+            self.write(page.iter().map(|pair| self.put(pair)).collect())
                 .await?;
         }
-        Ok(())
+        Ok(later)
     }
 
     fn key(&self, key: &[u8]) -> Bytes {
@@ -238,16 +205,15 @@ impl MirrorWriter {
         })
     }
 
-    fn change(&self, event: &Event) -> Option<Request> {
-        let pair = event.kv.as_ref()?;
-        Some(if event.r#type == i32::from(EventType::Delete) {
+    fn change(&self, pair: &KeyValue) -> Request {
+        if pair.version == 0 {
             Request::RequestDeleteRange(DeleteRangeRequest {
                 key: self.key(&pair.key),
                 ..DeleteRangeRequest::default()
             })
         } else {
             self.put(pair)
-        })
+        }
     }
 
     /// Writes the changes in as few transactions as the request limits allow.
@@ -293,38 +259,5 @@ impl MirrorWriter {
             .await?;
         self.count += count;
         Ok(())
-    }
-}
-
-/// The watch on the source cluster.
-struct SourceWatch {
-    request: WatchCreateRequest,
-    changes: mpsc::Sender<Vec<Event>>,
-    asking: Option<watch::WatchRequests>,
-}
-
-impl ResumableStream for SourceWatch {
-    type Message = WatchResponse;
-
-    async fn open(&mut self, cluster: &Cluster) -> Result<Streaming<WatchResponse>, CommandError> {
-        let (answers, asking) = watch::open(&self.request, cluster).await?;
-        self.asking = Some(asking);
-        Ok(answers)
-    }
-
-    fn take(&mut self, message: WatchResponse, cluster: &Cluster) -> Result<NextStep, CommandError> {
-        if message.canceled {
-            return watch::canceled(&message, self.request.start_revision, cluster);
-        }
-        let Some(last) = message.events.last().and_then(|event| event.kv.as_ref()) else {
-            return Ok(NextStep::Opened);
-        };
-        let after = last.mod_revision + 1;
-        // When the other cluster is slower, the watch starts again at its last position.
-        if self.changes.try_send(message.events).is_err() {
-            return Ok(NextStep::Again);
-        }
-        self.request.start_revision = after;
-        Ok(NextStep::GoOn)
     }
 }

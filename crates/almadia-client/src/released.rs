@@ -83,7 +83,7 @@ pub mod snapshot_save {
         path: &Path,
         cluster: &Cluster,
     ) -> Result<u64, CommandError> {
-        Ok(download_by(&backup_request, file, path, cluster, None)
+        Ok(download_by(backup_request, file, path, cluster, None)
             .await?
             .bytes)
     }

@@ -184,16 +184,19 @@ pub async fn open(
 pub fn canceled(message: &WatchResponse, from: i64, cluster: &Cluster) -> Result<NextStep, CommandError> {
     let reason = message.cancel_reason.as_str();
     if message.compact_revision > 0 {
-        let compacted = message.compact_revision;
-        return Err(CommandError::failed(format!(
-            "cannot watch from revision {from}: the history was compacted up to revision {compacted}; read the \
-             current keys with 'almadia get', then watch with --rev {compacted} or later"
-        )));
+        return Err(overtaken(from, message.compact_revision));
     }
     if login::is_outdated(reason) && cluster.forget_token() {
         return Ok(NextStep::Again);
     }
     Err(refused(reason))
+}
+
+pub(crate) fn overtaken(from: i64, compacted: i64) -> CommandError {
+    CommandError::failed(format!(
+        "cannot watch from revision {from}: the history was compacted up to revision {compacted}; read the \
+         current keys with 'almadia get', then watch with --rev {compacted} or later"
+    ))
 }
 
 impl ResumableStream for WatchPrinter {

@@ -1,19 +1,20 @@
-//! Reads the changes of etcd from a watch, with their times of arrival.
+//! Reads the changes of etcd, with their times of arrival.
 //!
 //! etcd has no times by which a restored cluster could be recognized, so the witness is a digest of the last revision.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use almadia_archive::archive::{HistoryFingerprint, TimedPosition, Timeline, TimelinePosition};
 use almadia_archive::point::now_ms;
-use almadia_client::cluster::{Cluster, RetryPolicy};
+use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
-use almadia_client::etcd_history::{RevisionWatch, current_header, is_compacted};
+use almadia_client::etcd_history::{current_header, is_compacted};
+use almadia_client::internal::HistoryReader;
 use almadia_client::key_range::prefix_range;
-use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::{
-    ChangesResponse, ClusterRequest, HistoryPosition, KeyChange, RevisionAtResponse, RevisionChanges,
+    ChangesResponse, HistoryPosition, KeyChange, RevisionAtResponse, RevisionChanges,
 };
 use almadia_proto::message;
 use almadia_proto::mvccpb::KeyValue;
@@ -21,7 +22,6 @@ use almadia_snapshot::short_digest;
 use bytes::Bytes;
 use prost::Message;
 use tokio::time::{Instant, timeout};
-use tonic::Code;
 
 use super::source::{SourceError, require_cluster, require_same};
 
@@ -39,31 +39,28 @@ pub(super) struct EtcdSource<'a> {
     pub excluded: &'a [Bytes],
     /// The recipients. Without them, the names of an encrypted archive are of no use for guessing a value.
     pub salt: &'a [u8],
+    /// The result of the last check, which the stream continues, so that a backlog is requested only once.
+    pub checked: &'a Cell<Option<CheckedHistory>>,
+}
+
+/// The history after a revision that etcd was seen to have.
+pub(super) struct CheckedHistory {
+    witness: HistoryFingerprint,
+    /// The part that contained this revision.
+    received: Vec<RevisionChanges>,
+    reader: HistoryReader,
 }
 
 /// The changes after the end of the archive.
 pub(super) struct EtcdStream<'a> {
     source: EtcdSource<'a>,
-    watch: RevisionWatch,
+    reader: HistoryReader,
+    /// Revisions from the reader that are not returned yet.
+    received: Vec<RevisionChanges>,
     /// The last revision that was returned.
     witness: HistoryFingerprint,
     /// The earliest time of the next change, which keeps the times in order if the clock is set back.
     time_min_ms: u64,
-}
-
-/// Tells etcd from an Almadia release that has no History service either.
-pub(super) async fn is_etcd(cluster: &Cluster) -> Result<bool, CommandError> {
-    match cluster
-        .ask(
-            RetryPolicy::Freely,
-            ClusterRequest::default(),
-            AdminClient::cluster,
-        )
-        .await
-    {
-        Err(error) if error.is_refused(Code::Unimplemented) => Ok(true),
-        outcome => outcome.map(|_| false),
-    }
 }
 
 /// Returns etcd's ID and revision, with the time of this machine.
@@ -87,15 +84,29 @@ impl<'a> EtcdSource<'a> {
             position: TimelinePosition::new(revision, 0),
             time_ms: now_ms(),
         };
-        Ok((start, self.reread(revision).await?))
+        let history = self.reread(revision).await?;
+        let witness = history.witness;
+        self.checked.set(Some(history));
+        Ok((start, witness))
     }
 
     /// Checks that etcd has the last archived revision, with the same changes.
     pub(super) async fn check(&self, witness: HistoryFingerprint) -> Result<(), SourceError> {
+        self.checked.set(Some(self.history_after(witness).await?));
+        Ok(())
+    }
+
+    async fn history_after(&self, witness: HistoryFingerprint) -> Result<CheckedHistory, SourceError> {
+        let is_same =
+            |old: &CheckedHistory| old.witness == witness && old.reader.cluster_id() == self.cluster_id;
+        if let Some(history) = self.checked.take().filter(is_same) {
+            return Ok(history);
+        }
         require_same(self.revision().await? >= witness.revision)?;
         let found = self.reread(witness.revision).await?;
-        let has_same_puts = found.time_ms >> DIGEST_BITS == witness.time_ms >> DIGEST_BITS;
-        require_same(found == witness || has_same_puts && self.is_oldest(witness.revision).await?)
+        let has_same_puts = found.witness.time_ms >> DIGEST_BITS == witness.time_ms >> DIGEST_BITS;
+        require_same(found.witness == witness || has_same_puts && self.is_oldest(witness.revision).await?)?;
+        Ok(CheckedHistory { witness, ..found })
     }
 
     /// Streams the changes after `end`.
@@ -104,9 +115,10 @@ impl<'a> EtcdSource<'a> {
         end: TimedPosition,
         witness: HistoryFingerprint,
     ) -> Result<EtcdStream<'a>, SourceError> {
+        let CheckedHistory { reader, received, .. } = self.history_after(witness).await?;
         Ok(EtcdStream {
-            // A watch from the next revision would not fail if exactly that one had lost its deletions to a compaction.
-            watch: self.watch(witness.revision).await?,
+            reader,
+            received,
             source: self,
             witness,
             time_min_ms: end.time_ms + 1,
@@ -124,28 +136,25 @@ impl<'a> EtcdSource<'a> {
         Ok(revision <= 1 || is_compacted(&self.cluster, revision - 1).await?)
     }
 
-    async fn reread(&self, revision: i64) -> Result<HistoryFingerprint, SourceError> {
-        let mut watch = self.watch(revision).await?;
-        let revisions = if !watch.has_progress() && self.is_oldest(revision).await? {
-            timeout(EMPTY_WAIT, watch.next())
+    /// Reads the excluded keys too, so that a missing revision is noticed.
+    async fn reread(&self, revision: i64) -> Result<CheckedHistory, SourceError> {
+        let mut reader = HistoryReader::open(&self.cluster, &prefix_range(b""), revision).await?;
+        require_cluster(self.cluster_id, reader.cluster_id())?;
+        let received = if !reader.has_progress() && self.is_oldest(revision).await? {
+            timeout(EMPTY_WAIT, reader.next())
                 .await
                 .unwrap_or(Ok(Ok(Vec::new())))
         } else {
-            watch.next_past().await
+            reader.next_past().await
         };
-        let revisions = revisions?.map_err(|_| SourceError::compacted())?;
-        let found = revisions.first().filter(|first| first.revision == revision);
-        Ok(witness_of(
-            self.salt,
-            revision,
-            found.map_or(&[], |found| &found.changes),
-        ))
-    }
-
-    /// Watches the excluded keys too, so that a missing revision is noticed.
-    async fn watch(&self, first: i64) -> Result<RevisionWatch, SourceError> {
-        let watch = RevisionWatch::open(&self.cluster, &prefix_range(b""), first, false).await?;
-        require_cluster(self.cluster_id, watch.cluster_id()).map(|()| watch)
+        let received = received?.map_err(|_| SourceError::compacted())?;
+        let found = received.first().filter(|first| first.revision == revision);
+        let witness = witness_of(self.salt, revision, found.map_or(&[], |found| &found.changes));
+        Ok(CheckedHistory {
+            witness,
+            received,
+            reader,
+        })
     }
 }
 
@@ -156,13 +165,13 @@ impl EtcdStream<'_> {
         stall_max: Duration,
     ) -> Result<(ChangesResponse, HistoryFingerprint), SourceError> {
         let deadline = Instant::now() + stall_max;
-        while Instant::now() < deadline {
-            if let Ok(revisions) = timeout(IDLE_INTERVAL, self.watch.next()).await {
-                let mut revisions = revisions?.map_err(|_| SourceError::compacted())?;
-                revisions.retain(|one| one.revision > self.witness.revision);
-                if !revisions.is_empty() {
-                    return Ok((self.accept(revisions)?, self.witness));
-                }
+        while Instant::now() < deadline || !self.received.is_empty() {
+            let mut revisions = std::mem::take(&mut self.received);
+            revisions.retain(|one| one.revision > self.witness.revision);
+            if !revisions.is_empty() {
+                return Ok((self.accept(revisions)?, self.witness));
+            } else if let Ok(received) = timeout(IDLE_INTERVAL, self.reader.next()).await {
+                self.received = received?.map_err(|_| SourceError::compacted())?;
                 continue;
             }
             // A silent watch proves nothing: its member may be cut off.

@@ -1,6 +1,6 @@
 //! Calls the cluster's History service, or reads etcd in its place.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use almadia_archive::encryption::Recipients;
 use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, RetryPolicy, request};
 use almadia_client::error::CommandError;
 use almadia_client::error_class::without_origin;
+use almadia_client::internal::is_etcd;
 use almadia_proto::almadia_v1::history_client::HistoryClient;
 use almadia_proto::almadia_v1::{
     ChangesRequest, ChangesResponse, FailureCause, JournalEvent, RevisionAtRequest, RevisionAtResponse,
@@ -20,7 +21,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use tonic::{Code, Response, Status, Streaming};
 
-use super::etcd::{self, EtcdSource};
+use super::etcd::{self, CheckedHistory, EtcdSource};
 
 /// Timeout for a member's first response while other members remain to be tried, regardless of `--timeout`.
 const ATTEMPT_MAX: Duration = Duration::from_millis(2500);
@@ -34,6 +35,7 @@ pub(super) struct HistorySource {
     excluded: Vec<Bytes>,
     /// See [`EtcdSource::salt`].
     salt: Vec<u8>,
+    checked: Cell<Option<CheckedHistory>>,
 }
 
 /// Why the history cannot be read.
@@ -100,6 +102,7 @@ impl HistorySource {
             cluster: RefCell::new(Rc::new(cluster)),
             excluded,
             salt: recipients.keys().flat_map(|key| key.bytes()).collect(),
+            checked: Cell::new(None),
         }
     }
 
@@ -110,6 +113,7 @@ impl HistorySource {
             cluster_id: timeline.cluster_id,
             excluded: &self.excluded,
             salt: &self.salt,
+            checked: &self.checked,
         })
     }
 
@@ -356,7 +360,7 @@ pub(super) async fn status(cluster: &Cluster) -> Result<RevisionAtResponse, Comm
         HistoryClient::new(connection).revision_at(message).await
     };
     match cluster.call(RetryPolicy::Freely, call).await {
-        Err(error) if error.is_refused(Code::Unimplemented) && etcd::is_etcd(cluster).await? => {
+        Err(error) if error.is_refused(Code::Unimplemented) && is_etcd(cluster).await? => {
             etcd::status(cluster).await
         }
         response => Ok(response?.into_inner()),

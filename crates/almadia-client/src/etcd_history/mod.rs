@@ -1,6 +1,11 @@
 //! Reads the history of etcd through its public API, without writing to it.
 //!
-//! etcd has no History service. A watch from an earlier revision returns the same changes, without times and authors.
+//! etcd has no History service. A watch from an earlier revision returns the same changes, without times and authors,
+//! but can stall etcd. Commands therefore use `reader`, which watches only as far back as `budget` allows.
+
+pub(crate) mod budget;
+pub(crate) mod reader;
+mod spooled_watch;
 
 use std::time::Duration;
 
@@ -9,11 +14,12 @@ use almadia_proto::etcdserverpb::kv_client::KvClient;
 use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::watch_request::RequestUnion;
 use almadia_proto::etcdserverpb::{
-    RangeRequest, ResponseHeader, StatusRequest, TxnRequest, WatchCreateRequest, WatchProgressRequest,
-    WatchRequest, WatchResponse,
+    RangeRequest, ResponseHeader, StatusRequest, StatusResponse, TxnRequest, WatchCreateRequest,
+    WatchProgressRequest, WatchRequest, WatchResponse,
 };
 use almadia_proto::message;
-use almadia_proto::mvccpb::Event;
+use almadia_proto::mvccpb::event::EventType;
+use almadia_proto::mvccpb::{Event, KeyValue};
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Streaming};
@@ -30,6 +36,7 @@ const PROGRESS_VERSION_MIN: [u32; 3] = [3, 5, 13];
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(25);
 /// Timeout for the next part of the past, for which etcd reads all of its later history.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+const LOWEST_KEY: Bytes = Bytes::from_static(b"\0");
 
 /// A watch that yields whole revisions, and tracks how far it has read.
 ///
@@ -41,6 +48,8 @@ pub struct RevisionWatch {
     has_progress: bool,
     cluster_id: u64,
     reached: i64,
+    /// The member's revision in its last response.
+    head: i64,
 }
 
 /// The revisions of one response, or the compacted revision if the watch has ended because of a compaction.
@@ -48,7 +57,7 @@ pub type WatchedRevisions = Result<Vec<RevisionChanges>, i64>;
 
 /// Returns the cluster's ID and a revision that includes every acknowledged write. It needs no permission.
 pub async fn current_header(cluster: &Cluster) -> Result<ResponseHeader, CommandError> {
-    match read_at(cluster, 0).await {
+    match read_at(cluster, LOWEST_KEY, 0).await {
         // etcd checks permissions after the member has caught up, and serves an empty transaction as a local read.
         Err(error) if error.is_refused(Code::PermissionDenied) => {
             let asked = cluster.ask(RetryPolicy::Freely, TxnRequest::default(), KvClient::txn);
@@ -60,7 +69,7 @@ pub async fn current_header(cluster: &Cluster) -> Result<ResponseHeader, Command
 
 /// Whether the state at a past revision is compacted. False without permission to read all keys.
 pub async fn is_compacted(cluster: &Cluster, revision: i64) -> Result<bool, CommandError> {
-    match read_at(cluster, revision).await {
+    match read_at(cluster, LOWEST_KEY, revision).await {
         Err(error) if error.is_refused(Code::OutOfRange) => Ok(true),
         Err(error) if !error.is_refused(Code::PermissionDenied) => Err(error),
         _ => Ok(false),
@@ -81,6 +90,16 @@ impl RevisionWatch {
         } else {
             prefix_range(b"")
         };
+        Self::create(cluster, keys, first, with_previous, has_progress).await
+    }
+
+    async fn create(
+        cluster: &Cluster,
+        keys: KeyRange,
+        first: i64,
+        with_previous: bool,
+        has_progress: bool,
+    ) -> Result<Self, CommandError> {
         let request = WatchCreateRequest {
             key: keys.key,
             range_end: keys.end,
@@ -100,6 +119,7 @@ impl RevisionWatch {
                     has_progress,
                     cluster_id: created.header.unwrap_or_default().cluster_id,
                     reached: first - 1,
+                    head: created.header.unwrap_or_default().revision,
                 });
             }
             watch::canceled(&created, first, cluster)?;
@@ -132,10 +152,10 @@ impl RevisionWatch {
         }
         let revisions = revisions_of(response.events);
         // With events, the header has the member's revision, which the watcher may not have reached.
-        let progress = response.header.unwrap_or_default().revision;
+        self.head = response.header.unwrap_or_default().revision;
         self.reached = self
             .reached
-            .max(revisions.last().map_or(progress, |last| last.revision));
+            .max(revisions.last().map_or(self.head, |last| last.revision));
         Ok(Ok(revisions))
     }
 
@@ -146,21 +166,24 @@ impl RevisionWatch {
             match timeout(PROGRESS_INTERVAL, self.next()).await {
                 Ok(Ok(Ok(_))) if self.reached == before => {}
                 Ok(outcome) => return outcome,
-                Err(_) if self.has_progress => {
-                    let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-                    // If the queue is full, the last request is still waiting.
-                    let _ = self.requests.try_send(WatchRequest { request_union });
-                }
-                Err(_) => {}
+                Err(_) => self.request_progress(),
             }
         }
         Err(broken("etcd has stopped sending changes"))
     }
+
+    fn request_progress(&self) {
+        if self.has_progress {
+            let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+            // If the queue is full, the last request is still waiting.
+            let _ = self.requests.try_send(WatchRequest { request_union });
+        }
+    }
 }
 
-async fn read_at(cluster: &Cluster, revision: i64) -> Result<ResponseHeader, CommandError> {
+async fn read_at(cluster: &Cluster, key: Bytes, revision: i64) -> Result<ResponseHeader, CommandError> {
     let request = RangeRequest {
-        key: Bytes::from_static(b"\0"),
+        key,
         count_only: true,
         revision,
         ..RangeRequest::default()
@@ -169,15 +192,22 @@ async fn read_at(cluster: &Cluster, revision: i64) -> Result<ResponseHeader, Com
     Ok(response.into_inner().header.unwrap_or_default())
 }
 
-async fn reports_progress(cluster: &Cluster) -> Result<bool, CommandError> {
+/// Returns the member's status, unless the user may not see it.
+async fn status(cluster: &Cluster) -> Result<Option<StatusResponse>, CommandError> {
     match cluster
         .ask(RetryPolicy::Freely, StatusRequest {}, MaintenanceClient::status)
         .await
     {
-        // Only later releases restrict the status.
-        Err(error) if error.is_refused(Code::PermissionDenied) => Ok(true),
-        status => Ok(has_ordered_progress(&status?.get_ref().version)),
+        Err(error) if error.is_refused(Code::PermissionDenied) => Ok(None),
+        status => Ok(Some(status?.into_inner())),
     }
+}
+
+async fn reports_progress(cluster: &Cluster) -> Result<bool, CommandError> {
+    // Only later releases restrict the status.
+    Ok(status(cluster)
+        .await?
+        .is_none_or(|status| has_ordered_progress(&status.version)))
 }
 
 fn has_ordered_progress(version: &str) -> bool {
@@ -203,21 +233,29 @@ fn broken(why: &str) -> CommandError {
 }
 
 fn revisions_of(events: Vec<Event>) -> Vec<RevisionChanges> {
-    let mut revisions = Vec::<RevisionChanges>::new();
-    for Event { kv, prev_kv, .. } in events {
-        let Some(pair) = kv else { continue };
-        let revision = pair.mod_revision;
-        let same = revisions.pop_if(|last| last.revision == revision);
-        let mut last = same.unwrap_or_else(|| message!(RevisionChanges { revision }));
-        last.changes.push(message!(KeyChange {
-            sub: last.changes.len() as u32,
-            value_size: pair.value.len() as u64,
-            kv: Some(pair),
-            previous: prev_kv,
-        }));
-        revisions.push(last);
+    let mut revisions = Vec::new();
+    for event in events {
+        let is_put = event.r#type() == EventType::Put;
+        if let Some(mut pair) = event.kv {
+            // Version 0 marks a deletion, but not every server with etcd's API counts versions.
+            pair.version = if is_put { pair.version.max(1) } else { 0 };
+            push_change(&mut revisions, pair, event.prev_kv);
+        }
     }
     revisions
+}
+
+fn push_change(revisions: &mut Vec<RevisionChanges>, pair: KeyValue, previous: Option<KeyValue>) {
+    let revision = pair.mod_revision;
+    let same = revisions.pop_if(|last| last.revision == revision);
+    let mut last = same.unwrap_or_else(|| message!(RevisionChanges { revision }));
+    last.changes.push(message!(KeyChange {
+        sub: last.changes.len() as u32,
+        value_size: pair.value.len() as u64,
+        kv: Some(pair),
+        previous,
+    }));
+    revisions.push(last);
 }
 
 #[cfg(test)]

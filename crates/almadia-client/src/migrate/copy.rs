@@ -8,27 +8,26 @@ use almadia_command::{ImportedAuth, Revision};
 use almadia_snapshot::etcd::{EtcdSnapshot, ReadError, record_of};
 use almadia_store::Record;
 
+use super::MigrationError;
 use super::source::MigrationSource;
 use super::target::MigrationTarget;
-use super::{MigrationError, RETRY_PAUSE};
 use crate::error::CommandError;
-use crate::output::tell_line;
+use crate::etcd_history::reader::HistoryReader;
+use crate::key_range::prefix_range;
 use crate::progress::ProgressReporter;
-use crate::snapshot::save::{Format, download};
-
-const DOWNLOADS_MAX: usize = 3;
+use crate::snapshot::spool::{spool, unreadable};
 
 impl From<ReadError> for MigrationError {
     fn from(error: ReadError) -> Self {
-        CommandError::failed(format!("cannot read the snapshot received from etcd: {error}")).into()
+        unreadable(error).into()
     }
 }
 
-/// Copies a source snapshot to the target, and returns the snapshot's users and roles.
+/// Copies a source snapshot to the target. Returns the snapshot's users and roles, and the changes that follow.
 pub(super) async fn copy_snapshot(
     source: &MigrationSource,
     target: &mut MigrationTarget,
-) -> Result<ImportedAuth, MigrationError> {
+) -> Result<(ImportedAuth, HistoryReader), MigrationError> {
     let (current, copied) = (source.revision().await?, Revision(target.revision()));
     if current < copied.0 {
         return Err(CommandError::failed(format!(
@@ -37,7 +36,9 @@ pub(super) async fn copy_snapshot(
         ))
         .into());
     }
-    let (mut snapshot, state) = EtcdSnapshot::open(save(source).await?)?;
+    // Before the copy, whose duration etcd would otherwise have to replay.
+    let later = HistoryReader::open_at_head(source.cluster(), &prefix_range(b""), current).await?;
+    let (mut snapshot, state) = spool(source.cluster()).await?;
     if state.revision.0 < current {
         return Err(MigrationError::Outdated(
             "the snapshot came from an etcd member that is lagging behind".to_owned(),
@@ -68,32 +69,7 @@ pub(super) async fn copy_snapshot(
         });
     }
     target.flush(state.revision.0).await?;
-    Ok(state.auth)
-}
-
-/// Saves a snapshot to an anonymous temporary file, which is removed even if the process crashes.
-async fn save(source: &MigrationSource) -> Result<File, CommandError> {
-    let directory = std::env::temp_dir();
-    let attempt = async || {
-        let cannot = |error| {
-            CommandError::failed(format!(
-                "cannot create a temporary file in {}: {error}; set TMPDIR to a writable directory",
-                directory.display()
-            ))
-        };
-        let mut file = tempfile::tempfile_in(&directory).map_err(cannot)?;
-        download(&mut file, &directory, Format::Etcd, source.cluster())
-            .await
-            .map(|_| file)
-    };
-    for _ in 1..DOWNLOADS_MAX {
-        match attempt().await {
-            Err(CommandError::Failed(reason)) => tell_line(&format!("almadia: {reason}")),
-            done => return done,
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
-    }
-    attempt().await
+    Ok((state.auth, later))
 }
 
 /// Sends the target's `next` revision, with a tombstone for each key that the source may have deleted and compacted.

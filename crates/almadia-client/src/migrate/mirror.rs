@@ -7,26 +7,23 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use almadia_command::Revision;
+use almadia_proto::almadia_v1::KeyChange;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
-use almadia_proto::etcdserverpb::{
-    RequestOp, TxnRequest, WatchCreateRequest, WatchResponse, request_op, response_op,
-};
-use almadia_proto::mvccpb::event::EventType;
-use almadia_proto::mvccpb::{Event, KeyValue};
+use almadia_proto::etcdserverpb::{RequestOp, TxnRequest, request_op, response_op};
+use almadia_proto::mvccpb::KeyValue;
 use almadia_snapshot::etcd::record_of;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Streaming;
 
 use super::comparison::{KeyComparison, differing_keys};
 use super::source::MigrationSource;
 use super::target::MigrationTarget;
-use super::{MigrationError, OUTAGE_MAX, UNBOUNDED, between};
+use super::{MigrationError, OUTAGE_MAX, between};
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
+use crate::etcd_history::reader::HistoryReader;
 use crate::output::tell;
 use crate::progress::ProgressReporter;
-use crate::watch;
 
 /// Interval at which changes are batched.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -37,18 +34,22 @@ const RECHECKED_KEYS_MAX: usize = 16;
 pub(super) struct Mirror<'a> {
     pub(super) source: &'a MigrationSource,
     pub(super) target: &'a mut MigrationTarget,
-    watch: Option<(Streaming<WatchResponse>, watch::WatchRequests)>,
+    changes: HistoryReader,
     caught_up_at: Instant,
     /// Keys to recheck. After [`Mirror::compare_all`], all other keys match at the target's revision.
     unverified: BTreeSet<Bytes>,
 }
 
 impl<'a> Mirror<'a> {
-    pub(super) fn new(source: &'a MigrationSource, target: &'a mut MigrationTarget) -> Self {
+    pub(super) fn new(
+        source: &'a MigrationSource,
+        target: &'a mut MigrationTarget,
+        changes: HistoryReader,
+    ) -> Self {
         Self {
             source,
             target,
-            watch: None,
+            changes,
             caught_up_at: Instant::now(),
             unverified: BTreeSet::new(),
         }
@@ -79,14 +80,14 @@ impl<'a> Mirror<'a> {
     pub(super) async fn catch_up(&mut self) -> Result<(), MigrationError> {
         let (goal, mut last) = (self.source.revision().await?, self.target.revision());
         while last < goal {
-            let events = timeout(OUTAGE_MAX, self.events_from(last)).await;
-            let events = events
-                .map_err(|_| MigrationError::Outdated("the watch on etcd has stalled".to_owned()))??;
-            let revision = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
-            let known = events.partition_point(|event| revision(event) <= last);
-            for together in events[known..].chunk_by(|one, other| revision(one) == revision(other)) {
+            let outdated = |reason: &str| MigrationError::Outdated(reason.to_owned());
+            let next = timeout(OUTAGE_MAX, self.changes.next_resuming(self.source.cluster())).await;
+            let revisions = next
+                .map_err(|_| outdated("the watch on etcd has stalled"))??
+                .map_err(|_| outdated("etcd has compacted changes that were not copied yet"))?;
+            for one in &revisions[revisions.partition_point(|one| one.revision <= last)..] {
                 last += 1;
-                self.push(last, together).await?;
+                self.push(last, &one.changes).await?;
             }
         }
         if last > self.target.revision() {
@@ -104,16 +105,11 @@ impl<'a> Mirror<'a> {
         Ok(())
     }
 
-    async fn push(&mut self, revision: i64, events: &[Event]) -> Result<(), MigrationError> {
-        for (sub, event) in (0..).zip(events) {
-            let pair = event.kv.as_ref().filter(|pair| pair.mod_revision == revision);
-            let record = pair.and_then(|pair| {
-                record_of(
-                    (Revision(revision), sub),
-                    event.r#type() == EventType::Delete,
-                    pair,
-                )
-            });
+    async fn push(&mut self, revision: i64, changes: &[KeyChange]) -> Result<(), MigrationError> {
+        for change in changes {
+            let pair = change.kv.as_ref().filter(|pair| pair.mod_revision == revision);
+            let record =
+                pair.and_then(|pair| record_of((Revision(revision), change.sub), pair.version == 0, pair));
             let record = record.ok_or_else(|| {
                 MigrationError::Outdated(format!("the watch on etcd skipped revision {revision}"))
             })?;
@@ -121,38 +117,6 @@ impl<'a> Mirror<'a> {
             self.target.push(&record).await?;
         }
         Ok(())
-    }
-
-    /// Reads the next events. A new watch includes the last known revision, so it fails if compaction reached the next.
-    async fn events_from(&mut self, start_revision: i64) -> Result<Vec<Event>, MigrationError> {
-        let cluster = self.source.cluster();
-        let request = WatchCreateRequest {
-            key: UNBOUNDED,
-            range_end: UNBOUNDED,
-            start_revision,
-            ..WatchCreateRequest::default()
-        };
-        loop {
-            let (responses, _) = match &mut self.watch {
-                Some(open) => open,
-                closed => closed.insert(watch::open(&request, &cluster.again()).await?),
-            };
-            match responses.message().await {
-                Ok(Some(response)) if response.compact_revision > 0 => {
-                    return Err(MigrationError::Outdated(
-                        "etcd has compacted changes that were not copied yet".to_owned(),
-                    ));
-                }
-                Ok(Some(response)) if response.canceled => {
-                    watch::canceled(&response, start_revision, cluster)?;
-                }
-                Ok(Some(response)) => return Ok(response.events),
-                Ok(None) => {}
-                Err(status) => cluster.end_of_stream(&status).map_or(Ok(()), Err)?,
-            }
-            self.watch = None;
-            sleep(INTERVAL).await;
-        }
     }
 
     pub(super) fn unverified(&self) -> &BTreeSet<Bytes> {

@@ -146,8 +146,8 @@ async fn attempt(
     cuts_over: bool,
     interrupt: &mut Interrupt,
 ) -> Result<Duration, MigrationError> {
-    let auth = interruptible(interrupt, copy::copy_snapshot(source, target)).await?;
-    let mut mirror = Mirror::new(source, target);
+    let (auth, changes) = interruptible(interrupt, copy::copy_snapshot(source, target)).await?;
+    let mut mirror = Mirror::new(source, target, changes);
     if !cuts_over {
         match interruptible(interrupt, mirror.follow()).await? {}
     }

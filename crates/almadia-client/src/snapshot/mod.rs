@@ -5,7 +5,9 @@ mod progress;
 mod rate_limit;
 pub mod restore;
 pub mod save;
+pub(crate) mod spool;
 pub mod status;
+mod transfer;
 mod write_behind;
 
 #[doc(hidden)]

@@ -8,26 +8,24 @@ use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use almadia_proto::SNAPSHOT_WARNING;
-use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use almadia_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use almadia_proto::etcdserverpb::SnapshotRequest;
 use almadia_snapshot::etcd::is_bbolt;
+use almadia_snapshot::internal::{SpaceGuard, check_space};
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use serde_json::json;
-use tonic::{Request, Streaming};
+use tonic::Request;
 
 use super::rate_limit::{MaxRate, RateLimiter};
-use crate::cluster::{Cluster, RetryPolicy, Service, patient_request};
+use super::transfer::SnapshotTransfer;
+use crate::cluster::{Cluster, patient_request};
 use crate::dialect::is_called_etcdctl;
 use crate::error::CommandError;
-use crate::error_class::without_origin;
 use crate::etcdctl::PrintableResponse;
 use crate::file_argument::write_snapshot;
 use crate::interrupt::Interrupt;
-use crate::output::{Report, size, tell};
+use crate::output::{Report, size, tell, tell_line};
 use crate::progress::ProgressReporter;
 
 pub use crate::released::snapshot_save::{download_for_backup, stream_for_backup};
@@ -179,22 +177,22 @@ pub(crate) async fn download(
     cluster: &Cluster,
 ) -> Result<SavedSnapshot, CommandError> {
     // A member sends etcd's format to a request without Almadia's metadata.
-    let request = || match format {
-        Format::Almadia => patient_request(SnapshotRequest {}),
-        Format::Etcd => Request::new(SnapshotRequest {}),
+    let request: fn() -> _ = match format {
+        Format::Almadia => || patient_request(SnapshotRequest {}),
+        Format::Etcd => || Request::new(SnapshotRequest {}),
     };
-    download_by(&request, file, path, cluster, None).await
+    download_by(request, file, path, cluster, None).await
 }
 
-/// Streams a backup snapshot to a writer, limited to `max_rate`. Returns true if the member confirmed that it has all
-/// acknowledged writes. The member records a backup only after `ReportBackup`.
+/// Streams a backup snapshot to a writer, limited to `max_rate` unless it is etcd's. Returns true if the member
+/// confirmed that it has all acknowledged writes. The member records a backup only after `ReportBackup`.
 pub async fn stream_for_backup_at(
     max_rate: Option<MaxRate>,
     out: &mut (dyn Write + Send),
     path: &Path,
     cluster: &Cluster,
 ) -> Result<bool, CommandError> {
-    let saved = download_by(&backup_request, out, path, cluster, max_rate).await?;
+    let saved = download_by(backup_request, out, path, cluster, max_rate).await?;
     Ok(saved.warning.is_none())
 }
 
@@ -205,26 +203,34 @@ pub(crate) fn backup_request() -> Request<SnapshotRequest> {
 }
 
 pub(crate) async fn download_by(
-    request: &(dyn Fn() -> Request<SnapshotRequest> + Sync),
+    request: fn() -> Request<SnapshotRequest>,
     file: &mut (dyn Write + Send),
     path: &Path,
     cluster: &Cluster,
     max_rate: Option<MaxRate>,
 ) -> Result<SavedSnapshot, CommandError> {
-    let call = |channel| async move { MaintenanceClient::on(channel).snapshot(request()).await };
-    let (metadata, mut pieces, _) = cluster.call(RetryPolicy::Freely, call).await?.into_parts();
-    let warning = metadata
-        .get(SNAPSHOT_WARNING)
-        .and_then(|value| value.to_str().ok());
-    if let Some(warning) = warning {
+    let mut transfer = SnapshotTransfer::open(request, cluster).await?;
+    if let Some(warning) = &transfer.warning {
         tell(format!("warning: {warning}"));
     }
     let mut received = DownloadState::new();
     let mut limiter = RateLimiter::new(max_rate);
     let mut progress = ProgressReporter::new();
     let (mut version, mut is_etcd) = (String::new(), false);
-    while let Some(piece) = next(&mut pieces, cluster.timeout()).await? {
+    // `path` names no file if the writer is a pipe or a buffer.
+    let mut space = (path.is_file() || path.is_dir()).then(|| SpaceGuard::new((), path));
+    while let Some(piece) = transfer.next().await? {
         is_etcd |= received.bytes == 0 && is_bbolt(&piece.blob);
+        if received.bytes == 0 && is_etcd && max_rate.is_some() {
+            tell_line("almadia: --max-rate does not apply to etcd, which a slowly read snapshot can stall");
+            limiter = RateLimiter::new(None);
+        }
+        if let Some(space) = &mut space {
+            if received.bytes == 0 {
+                check_space(path, piece.remaining_bytes).map_err(cannot_write(path))?;
+            }
+            space.admit(piece.blob.len() as u64).map_err(cannot_write(path))?;
+        }
         received.take(&piece.blob);
         file.write_all(&piece.blob).map_err(cannot_write(path))?;
         let (done, total) = (
@@ -247,24 +253,8 @@ pub(crate) async fn download_by(
         bytes: received.bytes,
         digest,
         version,
-        warning: warning.map(str::to_owned),
+        warning: transfer.warning,
     })
-}
-
-async fn next(
-    pieces: &mut Streaming<SnapshotResponse>,
-    timeout: Duration,
-) -> Result<Option<SnapshotResponse>, CommandError> {
-    let failed = |why: &str| {
-        CommandError::failed(format!(
-            "the snapshot transfer failed: {why}; no snapshot was saved, so try again or use another endpoint"
-        ))
-    };
-    match tokio::time::timeout(timeout, pieces.message()).await {
-        Ok(Ok(piece)) => Ok(piece),
-        Ok(Err(status)) => Err(failed(without_origin(status.message()))),
-        Err(_) => Err(failed("timed out waiting for more data")),
-    }
 }
 
 /// Renames the file and syncs its directory, so that the name survives a crash.

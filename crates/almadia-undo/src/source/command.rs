@@ -63,5 +63,6 @@ fn run(command: Command<'_>, global: &GlobalOptions, login: LoginSource<'_>) -> 
             Command::Kube(arguments) => kube::run(arguments, &cluster, output).await,
         }
     };
+    let command = super::etcd::with_shared_reader(Box::pin(command));
     almadia_client::finish(Foreground::new().and_then(|foreground| foreground.block_on(command)))
 }

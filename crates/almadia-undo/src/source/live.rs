@@ -265,7 +265,7 @@ fn visit_response(
 pub(super) async fn oldest(cluster: &Cluster, keys: &super::KeyRange) -> Result<(i64, u64), CommandError> {
     Ok(match revision_at(cluster, RequestedPoint::Age(0)).await? {
         Some(found) => (found.oldest_revision, found.oldest_time_ms),
-        None => (etcd::oldest_revision(cluster, keys).await?, 0),
+        None => (etcd::oldest_revision(cluster, keys, 1).await?, 0),
     })
 }
 

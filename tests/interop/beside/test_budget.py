@@ -1,0 +1,142 @@
+"""Checks what the commands ask of a real etcd, by etcd's own counters. `bench.py beside-etcd` measures the times."""
+
+import json
+import signal
+import subprocess
+import time
+
+import pytest
+
+from lib.client import prefix_range
+from lib.long_history import PODS, SETTINGS, create_settings, write_pods
+from lib.member import ALMADIA, Member
+from lib.outcome import wait_for
+from lib.probe import repeated
+from lib.process import Process, run
+from tests.fixtures.commands import BackupJob, cli, follow_command
+
+pytestmark = pytest.mark.retry_timeouts
+
+
+@pytest.fixture
+def source(start_cluster, etcd):
+    return start_cluster(1, binary=etcd, flags=["--unsafe-no-fsync", "--bcrypt-cost=4"])
+
+
+def sent(cluster):
+    """Returns the numbers of snapshots and watch events that etcd has sent."""
+    snapshots = cluster[0].log.read_text().count('"sending database snapshot to client"')
+    return snapshots, cluster[0].metric("etcd_debugging_mvcc_events_total")
+
+
+def with_variables(cluster, line, code=0, says=(), **variables):
+    return run(ALMADIA, *line.split(), f"--endpoints={cluster.endpoints}", code=code, says=says, env=variables).stdout
+
+
+def test_long_history_comes_from_one_snapshot(source):
+    member = source[0]
+    write_pods(member, 100, 10, 50)
+    member.call("kv/compaction", revision=create_settings(member), physical=True)
+    write_pods(member, 2000, 2000, 100)
+    member.call("kv/deleterange", **prefix_range(f"{PODS}p1"))
+    member.delete(SETTINGS)
+    lines = ["kube deleted", "kube history cm/settings -n shop", "history --prefix /registry/ --values -o json"]
+    outputs = [cli(source, *line.split()).stdout for line in lines]
+    assert sent(source)[0] == len(lines) and sent(source)[1] < 10
+    assert outputs == [with_variables(source, line, ALMADIA_ETCD_REPLAY_MAX="5,000") for line in lines]
+    assert len(outputs[-1].splitlines()) == 2000 + 11 + 1 and json.loads(outputs[-1].splitlines()[-1])["previous_value"]
+    with repeated(lambda: member.put("/noise"), 0):
+        cli(source, *"kube undo cm/settings -n shop --settle 1s --yes".split(), says="1 restored")
+    assert sent(source)[0] == len(lines) + 1
+
+
+def test_short_history_is_measured_before_it_is_replayed(source):
+    write_pods(source[0], 300, 200_000, 10)
+    small = source[0].revision() + 1
+    write_pods(source[0], 150, 10, 10)
+    assert cli(source, "history", f"--from-revision={small}", "-o", "json").stdout.count("\n") == 150
+    assert sent(source)[0] == 0
+    assert cli(source, "history", "-o", "json").stdout.count("\n") == 450
+    assert sent(source)[0] == 1
+
+
+def test_long_history_without_a_snapshot_is_refused(source):
+    member, line = source[0], f"history {PODS}p1"
+    write_pods(member, 2000, 5000, 100)
+    with_variables(source, line, 1, ["TMPDIR", "ALMADIA_ETCD_REPLAY_MAX=4000"], ALMADIA_MIN_FREE_SPACE="99%")
+    member.add_user("root", "root")
+    member.add_user("app", "app", permType="READ", **prefix_range(PODS))
+    member.call("auth/enable")
+    with_variables(source, line, 1, "requires the root role", ALMADIA_USER="app:app")
+    assert sent(source) == (0, 0)
+    with_variables(source, f"{line} --from-revision 1500", 0, "p1", ALMADIA_USER="app:app")
+    with_variables(source, line, 0, "p1", ALMADIA_USER="app:app", ALMADIA_ETCD_REPLAY_MAX=4000)
+
+
+@pytest.mark.parametrize("outage", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "paused"])
+def test_archive_catches_up_without_a_replay(source, stack, outage):
+    member = source[0]
+    job = stack.enter_context(BackupJob(follow_command(source.endpoints, "archive"), source.root))
+    job.wait_until_archived(create_settings(member))
+    job.process.send_signal(outage)
+    write_pods(member, 4000, 8000, 100)
+    time.sleep(2)
+    with repeated(lambda: member.put("/noise"), 0.1):
+        job.start() if outage == signal.SIGKILL else job.process.send_signal(signal.SIGCONT)
+        job.wait_until_archived(member.revision() + 5)
+    assert job.metric("gaps_total") == 0
+    job.stop()
+    assert sent(source)[0] == 2 and sent(source)[1] < 2500
+    archived = cli(source, "history", "-o", "json", "--from", source.root / "archive").stdout.splitlines()
+    assert [json.loads(line)["revision"] for line in archived][-4005:] == [*range(member.revision() + 1)][-4005:]
+
+
+@pytest.mark.parametrize("line", ["make-mirror {1} --endpoints {0}", "migrate --from {0} --endpoints {1}"])
+def test_slow_target_does_not_hold_up_the_watch(source, stack, line):
+    member, target = source[0], stack.enter_context(Member(ALMADIA, "server"))
+    target.start()
+    words = line.format(member.url, target.url).split()
+    copier = stack.enter_context(Process([ALMADIA, *words, "--timeout=60s"], source.root))
+    create_settings(member)
+    copier.wait_for("the first copy", lambda: target.get(SETTINGS))
+    copier.wait_for("the watch", lambda: member.put("/noise") and sent(source)[1] > 3)
+    # In steps, so that the command does not take the target for dead.
+    for _ in range(5):
+        target.pause()
+        expected = sent(source)[1] + 100
+        write_pods(member, 100, 30_000, 10)
+        copier.wait_for("the events", lambda goal=expected: sent(source)[1] >= goal, 20)
+        target.resume()
+        target.revision()
+    assert member.metric('grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",'
+                         'grpc_type="bidi_stream"}') == 1
+    member.stop()
+    member.start()
+    member.delete(SETTINGS)
+    copier.wait_for("the deletion", lambda: target.get(SETTINGS) is None)
+    assert target.get_prefix() == member.get_prefix()
+
+
+def test_rate_limit_does_not_apply(source):
+    write_pods(source[0], 100, 400_000, 10)
+    cli(source, "backup", "create", source.root / "series", "--max-rate=1MiB", says="does not apply to etcd")
+    assert source[0].metric("etcd_disk_backend_snapshot_duration_seconds_sum") < 30
+
+
+@pytest.mark.parametrize("harm", ["defragmentation", "quota"])
+def test_harmful_snapshot_is_abandoned(start_cluster, etcd, stack, harm):
+    source = start_cluster(1, binary=etcd, flags=[f"--quota-backend-bytes={44 << 20}"])
+    member = source[0]
+    write_pods(member, 100, 400_000, 10)
+    # Nobody reads its output yet.
+    command = [ALMADIA, "snapshot", "save", "-", f"--endpoints={member.url}"]
+    saver = stack.enter_context(Process(command, source.root, stdout=subprocess.PIPE))
+    saver.wait_for("the transfer", lambda: sent(source)[0])
+    if harm == "defragmentation":
+        member.call("maintenance/defragment", timeout=30)
+    else:
+        with repeated(lambda: member.put("/noise"), 0.02):
+            wait_for("its end", lambda: member.metric("etcd_disk_backend_snapshot_duration_seconds_count"), 90)
+    member.put("/served")
+    saver.process.stdout.buffer.read()
+    saver.wait(1, "the snapshot was abandoned", harm)
