@@ -7,6 +7,7 @@
   latency       puts at fixed rates, and beside background work
   fairness      overload, quotas and `almadia du`
   undo          continuous backup, restore to a point, history and undo
+  beside-etcd   what each command costs an etcd with a long history, and its other clients
   growth        the cost of restarts, deletions and other events with ten times the watchers, leases, users, ...
   scale         the store of a large Kubernetes cluster, through backups and failures
   size          memory, files and start of one member; finds etcd in the directory ETCD_BIN
@@ -25,6 +26,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent / "benchmarks"))
 from lib.binary import default_to_release
 
 default_to_release()
+import beside_etcd
 import costs
 import figures
 import growth
@@ -73,6 +75,7 @@ SUITES: dict[str, Callable[[], None]] = {
         lost_disks, restore_points, large_archive, kube_deleted, costs.author_cost, costs.follower_cost,
         large_snapshot, retained_history,
     ),
+    "beside-etcd": beside_etcd.main,
     "growth": growth.main,
     "scale": scale.main,
     "size": size.main,
