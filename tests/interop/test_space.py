@@ -104,6 +104,7 @@ def test_commands_leave_the_reserve(start_cluster, volume, sandbox):
         assert shutil.disk_usage(volume).free > RESERVE_BYTES + MIB, f"{line} has left its files"
 
     refused("backup create volume")
+    refused("snapshot save volume/db")
     refused("snapshot status db.gz")
     refused("snapshot status -")
     refused("snapshot restore db --data-dir volume/first")

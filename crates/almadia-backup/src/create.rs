@@ -12,7 +12,6 @@ use almadia_client::error::CommandError;
 use almadia_client::output::{Report, size, tell_line};
 use almadia_client::snapshot::WriteBehind;
 use almadia_client::snapshot::save;
-use almadia_snapshot::internal::SpaceGuard;
 use serde_json::json;
 
 use crate::download::DownloadArguments;
@@ -35,7 +34,7 @@ pub(crate) async fn run(
     let file = place.stage()?;
     let path = file.path().to_owned();
     let mut out = recipients
-        .encrypt(SpaceGuard::new(WriteBehind::new(file.as_file()), &path))
+        .encrypt(WriteBehind::new(file.as_file()))
         .map_err(cannot_use(&path))?;
     save::stream_for_backup_at(download.max_rate, &mut out, &path, cluster).await?;
     let written = out.finish().and_then(|_| file.as_file().metadata());

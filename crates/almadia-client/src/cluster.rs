@@ -138,6 +138,11 @@ impl Cluster {
         }
     }
 
+    /// The address of the member that responded last.
+    pub(crate) fn last_address(&self) -> &Address {
+        &self.addresses[self.last.lock().expect("no panic holds it").0]
+    }
+
     /// Sets the per-member and overall timeouts.
     #[must_use]
     pub fn with_attempt_max(mut self, attempt_max: Duration, timeout: Duration) -> Self {

@@ -216,13 +216,7 @@ impl GuardedMember {
         let status = timeout(RESPONSE_WAIT_MAX, status).await.ok().and_then(Result::ok);
         let status = status.map(tonic::Response::into_inner);
         if status.is_none() || self.space.is_none() {
-            let scrape = startup_probe::get(&self.client.addresses()[0], "/metrics", METRICS_BYTES_MAX);
-            self.metrics = timeout(RESPONSE_WAIT_MAX, scrape)
-                .await
-                .ok()
-                .flatten()
-                .as_deref()
-                .map(size_samples);
+            self.metrics = scrape(&self.client.addresses()[0]).await;
         }
         let header = status.as_ref().and_then(|status| status.header.as_ref());
         self.ids = header.map(|header| (header.cluster_id, header.member_id));
@@ -306,6 +300,19 @@ impl MemberSpace {
             format!("uses {total} of its quota of {limit} and can spare {free}, but the writes need {needed}: {remedy}")
         })
     }
+}
+
+/// Returns a member's quota, which etcd 3.5 reports only as a metric.
+pub(crate) async fn quota_bytes(address: &Address, status: &StatusResponse) -> Option<i64> {
+    match status.db_size_quota {
+        0 => MemberSpace::new(Some(status), &scrape(address).await?)?.quota_bytes,
+        bytes => Some(bytes),
+    }
+}
+
+async fn scrape(address: &Address) -> Option<String> {
+    let response = startup_probe::get(address, "/metrics", METRICS_BYTES_MAX);
+    Some(size_samples(&timeout(RESPONSE_WAIT_MAX, response).await.ok()??))
 }
 
 /// Extracts the samples of sizes from an HTTP response. The border of a chunk can be inside a line.

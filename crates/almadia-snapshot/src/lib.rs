@@ -17,9 +17,9 @@ pub use reader::SnapshotReader;
 /// Items that only Almadia's own crates use.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::etcd::read::records_from;
     pub use crate::input::{
         copy_snapshot, is_stream, newest_snapshot, open_input, open_snapshot, snapshots_in,
     };
     pub use crate::space::{GuardedDisk, SpaceGuard, SpaceReserve, VolumeSpace, check_space};
-    pub use crate::etcd::read::records_from;
 }

@@ -1,16 +1,17 @@
 """Checks what the commands ask of a real etcd, by etcd's own counters. `bench.py beside-etcd` measures the times."""
 
+import contextlib
 import json
 import signal
-import subprocess
+import socket
+import threading
 import time
 
 import pytest
 
 from lib.client import prefix_range
 from lib.long_history import PODS, SETTINGS, create_settings, write_pods
-from lib.member import ALMADIA, Member
-from lib.outcome import wait_for
+from lib.member import ALMADIA, LOOPBACK, Member
 from lib.probe import repeated
 from lib.process import Process, run
 from tests.fixtures.commands import BackupJob, cli, follow_command
@@ -123,20 +124,39 @@ def test_rate_limit_does_not_apply(source):
     assert source[0].metric("etcd_disk_backend_snapshot_duration_seconds_sum") < 30
 
 
-@pytest.mark.parametrize("harm", ["defragmentation", "quota"])
-def test_harmful_snapshot_is_abandoned(start_cluster, etcd, stack, harm):
-    source = start_cluster(1, binary=etcd, flags=[f"--quota-backend-bytes={44 << 20}"])
+def slow_link(stack, member):
+    """Returns an address at which each connection reaches the member at 1 MB/s."""
+    listener = stack.enter_context(socket.create_server((LOOPBACK, 0)))
+
+    def copy(source, target):
+        with contextlib.suppress(OSError), source, target:
+            while data := source.recv(1 << 16):
+                target.sendall(data)
+                time.sleep(len(data) / 1e6)
+
+    def accept():
+        with contextlib.suppress(OSError):
+            while ends := (listener.accept()[0], socket.create_connection((LOOPBACK, member.url.rpartition(":")[2]))):
+                for pair in ends, ends[::-1]:
+                    threading.Thread(target=copy, args=pair, daemon=True).start()
+
+    threading.Thread(target=accept, daemon=True).start()
+    return f"{LOOPBACK}:{listener.getsockname()[1]}"
+
+
+@pytest.mark.parametrize("harm", ["defragmentation", "quota", None])
+def test_slow_snapshot_is_abandoned_only_if_it_harms(start_cluster, etcd, stack, harm):
+    source = start_cluster(1, binary=etcd)
     member = source[0]
-    write_pods(member, 100, 400_000, 10)
-    # Nobody reads its output yet.
-    command = [ALMADIA, "snapshot", "save", "-", f"--endpoints={member.url}"]
-    saver = stack.enter_context(Process(command, source.root, stdout=subprocess.PIPE))
+    write_pods(member, 150 if harm else 25, 400_000, 10)
+    member.call("maintenance/defragment")
+    member.command.append(f"--quota-backend-bytes={int(member.call('maintenance/status')['dbSize']) + (6 << 20)}")
+    member.start()
+    command = [ALMADIA, "snapshot", "save", "saved.db", "--timeout=30s", f"--endpoints={slow_link(stack, member)}"]
+    saver = stack.enter_context(Process(command, source.root))
     saver.wait_for("the transfer", lambda: sent(source)[0])
     if harm == "defragmentation":
-        member.call("maintenance/defragment", timeout=30)
-    else:
-        with repeated(lambda: member.put("/noise"), 0.02):
-            wait_for("its end", lambda: member.metric("etcd_disk_backend_snapshot_duration_seconds_count"), 90)
+        member.call("maintenance/defragment")
+    with repeated(lambda: member.put("/noise"), 0.02 if harm else 1):
+        saver.wait(*[1, "the snapshot was abandoned", harm] if harm else [0], timeout=120)
     member.put("/served")
-    saver.process.stdout.buffer.read()
-    saver.wait(1, "the snapshot was abandoned", harm)

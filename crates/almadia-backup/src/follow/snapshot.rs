@@ -71,7 +71,7 @@ pub(super) async fn take(job: &FollowJob<'_>, progress: &TimelineProgress) -> Re
     let reservation = reserve(job, &cluster, before.timeline, &path).await?;
     let mut out = job
         .recipients
-        .encrypt(SpaceGuard::new(WriteBehind::new(file.as_file()), &path))
+        .encrypt(WriteBehind::new(file.as_file()))
         .map_err(cannot_use(&path))?;
     let (mut mark, is_complete) = match before.timeline.is_etcd() {
         true => (

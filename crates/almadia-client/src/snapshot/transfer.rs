@@ -25,7 +25,9 @@ use crate::background::BackgroundTask;
 use crate::cluster::{Cluster, RetryPolicy, Service};
 use crate::error::CommandError;
 use crate::error_class::without_origin;
+use crate::global::Address;
 use crate::login::Connection;
+use crate::quota_guard::quota_bytes;
 
 /// Number of pieces that wait for the destination.
 const QUEUED_PIECES_MAX: usize = 16;
@@ -96,7 +98,7 @@ async fn receive(
     };
     tokio::select! {
         outcome = forward => outcome,
-        Some(harm) = watch_for_harm(&member, &remaining_bytes), if may_be_etcd => {
+        Some(harm) = watch_for_harm(&member, cluster.last_address(), &remaining_bytes), if may_be_etcd => {
             Err(CommandError::failed(format!("the snapshot was abandoned, because {harm}")))
         }
     }
@@ -119,7 +121,11 @@ async fn next(
 }
 
 /// Returns why the transfer must end, or `None` at once if the member is not etcd.
-async fn watch_for_harm(member: &Connection, remaining_bytes: &Cell<u64>) -> Option<&'static str> {
+async fn watch_for_harm(
+    member: &Connection,
+    address: &Address,
+    remaining_bytes: &Cell<u64>,
+) -> Option<&'static str> {
     let refusal = AdminClient::on(member.clone())
         .cluster(ClusterRequest::default())
         .await
@@ -131,7 +137,7 @@ async fn watch_for_harm(member: &Connection, remaining_bytes: &Cell<u64>) -> Opt
         () = wait_for_stall(member, remaining_bytes) => Some(
             "etcd has stopped serving, as when a defragmentation waits for the snapshot; try again later",
         ),
-        Some(()) = wait_for_growth(member, remaining_bytes) => Some(
+        Some(()) = wait_for_growth(member, address, remaining_bytes) => Some(
             "etcd reuses no space while it sends one, and has used up half of what its quota had left; compact its \
              history or raise --quota-backend-bytes, and try again",
         ),
@@ -167,11 +173,12 @@ async fn wait_for_stall(member: &Connection, remaining_bytes: &Cell<u64>) {
 }
 
 /// Returns `None` if the quota is unknown or already exceeded.
-async fn wait_for_growth(member: &Connection, remaining_bytes: &Cell<u64>) -> Option<()> {
+async fn wait_for_growth(member: &Connection, address: &Address, remaining_bytes: &Cell<u64>) -> Option<()> {
     let mut client = MaintenanceClient::on(member.clone());
     let start = client.status(StatusRequest {}).await.ok()?.into_inner();
-    let quota =
-        Some(start.db_size_quota).filter(|quota| *quota > start.db_size && start.errors.is_empty())?;
+    let quota = quota_bytes(address, &start)
+        .await
+        .filter(|quota| *quota > start.db_size && start.errors.is_empty())?;
     // Unlike the file's size, the space in use falls again afterwards, so that repeated attempts do not add up.
     let in_use_max = start.db_size_in_use.midpoint(quota);
     loop {
