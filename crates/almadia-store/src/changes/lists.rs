@@ -133,3 +133,47 @@ impl ChangeLists {
 fn entry_bytes(((key, range_end, _), _): &ListKey, list: &ChangeList) -> u64 {
     (ENTRY_BYTES + 2 * (key.len() + range_end.len()) + size_of_val(&*list.positions)) as u64
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PagingBudget;
+    use crate::bounds::KeyBounds;
+    use crate::disk::{DiskStore, Options};
+    use almadia_command::{Kind, LogIndex, Put, Revision, Term};
+    use almadia_disk::MemDisk;
+
+    #[test]
+    fn cache_keeps_the_newest_lists_that_fit_or_else_one() {
+        // The cache holds the range end twice, so a list takes a little over 2 MiB.
+        for (budget_mib, kept) in [(64, 1), (7 * 64, 3), (1 << 20, 7)] {
+            let (disk, paging) = (
+                Arc::new(MemDisk::new()),
+                PagingBudget::new(budget_mib << 20, |work| work()),
+            );
+            let (_, mut store) =
+                DiskStore::open_paged(disk, Options::deterministic(), Some(&paging)).unwrap();
+            for index in 1..=8 {
+                let put = Kind::Put(Put {
+                    key: format!("a{index}").into(),
+                    ..Put::default()
+                });
+                assert!(store.apply_unheard(LogIndex(index), Term(1), &put.into()));
+            }
+            let view = store.publish();
+            let lists = Vec::from_iter((b'b'..b'l').map(|end| {
+                let range_end = vec![end; 1 << 20];
+                let selection = ChangeSelection {
+                    bounds: KeyBounds::new(b"a", &range_end),
+                    kinds: ChangeKinds::ALL,
+                    last: view.revision,
+                    fills_cache: false,
+                };
+                Arc::downgrade(&view.change_list(selection, (Revision(2), 0)).unwrap())
+            }));
+            let alive = (0..10).filter(|at| lists[*at].strong_count() > 0);
+            assert_eq!(Vec::from_iter(alive), Vec::from_iter(10 - kept..10));
+            assert_eq!(view.memory().cache_bytes >> 20, 2 * kept as u64);
+        }
+    }
+}

@@ -1,14 +1,23 @@
 //! Checks which watchers a compaction cancels, and how long they hold the view before it.
 
 use super::*;
+use crate::PagingBudget;
+use crate::disk::{DiskStore, Options};
 use crate::watch::grace::advance_watch_clock;
+use almadia_disk::MemDisk;
 use std::time::Duration;
 
 const KEYS: usize = 100;
+const BUDGET_BYTES: u64 = 1 << 30;
 
 /// Deletes the watched keys and compacts a later revision, before the stream has read anything.
 fn overtaken(watches: impl IntoIterator<Item = Watch>) -> (WatchedStore, Watches) {
-    let mut store = WatchedStore::with_keys(keys("a", KEYS));
+    let (disk, paging) = (
+        Arc::new(MemDisk::new()),
+        PagingBudget::new(BUDGET_BYTES, |work| work()),
+    );
+    let (_, store) = DiskStore::open_paged(disk, Options::deterministic(), Some(&paging)).unwrap();
+    let mut store = WatchedStore::filled(store, keys("a", KEYS));
     store.set_time(0);
     let stream = store.stream(
         None,
@@ -57,21 +66,32 @@ fn view_is_dropped_at_once_if_no_stream_needs_it() {
     assert!(store.next(&mut stream).is_none() && !store.has_compacted_history());
 }
 
+/// Returns the second in which a client that pauses between messages is cancelled.
+fn cancelled_at(pause_seconds: usize, process_bytes: u64) -> Option<u64> {
+    let (store, mut stream) = overtaken(keys("a", KEYS).map(on_key));
+    store
+        .0
+        .state()
+        .paging()
+        .unwrap()
+        .note_process_bytes(process_bytes);
+    // These come from the inbox.
+    (0..5).for_each(|_| drop(store.next(&mut stream)));
+    (0..90).step_by(pause_seconds).find(|now| {
+        store.set_time(*now);
+        matches!(store.next(&mut stream), Some(WatchNotification::Compacted { .. }))
+    })
+}
+
 #[test]
 fn slow_client_holds_the_view_for_a_limited_time() {
-    for (pause_seconds, cancelled_at) in [(6, 6), (2, 62)] {
-        let (store, mut stream) = overtaken(keys("a", KEYS).map(on_key));
-        // These come from the inbox.
-        (0..5).for_each(|_| drop(store.next(&mut stream)));
-        let is_cancelled = |now: &u64| {
-            store.set_time(*now);
-            matches!(store.next(&mut stream), Some(WatchNotification::Compacted { .. }))
-        };
-        assert_eq!(
-            (0..90).step_by(pause_seconds).find(is_cancelled),
-            Some(cancelled_at)
-        );
-    }
+    assert_eq!(cancelled_at(6, BUDGET_BYTES), Some(6));
+    assert_eq!(cancelled_at(2, BUDGET_BYTES), Some(62));
+}
+
+#[test]
+fn memory_pressure_shortens_the_grace_of_a_reading_client() {
+    assert_eq!(cancelled_at(1, 2 * BUDGET_BYTES), Some(6));
 }
 
 #[test]

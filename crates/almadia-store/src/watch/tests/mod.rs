@@ -16,7 +16,11 @@ struct WatchedStore(Store);
 
 impl WatchedStore {
     fn with_keys(keys: impl IntoIterator<Item = String>) -> Self {
-        let mut store = Self(Store::empty());
+        Self::filled(Store::empty(), keys)
+    }
+
+    fn filled(store: Store, keys: impl IntoIterator<Item = String>) -> Self {
+        let mut store = Self(store);
         store.0.enable_range_tombstones();
         keys.into_iter().for_each(|key| store.put(&key));
         store
