@@ -77,6 +77,21 @@ async fn value_leaves_all_files_under_load_and_reaches_no_returning_member() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn briefly_lagging_follower_needs_no_snapshot() {
+    let (log, (world, [leader, follower, down])) = (CapturedLog::start(), two_of_three().await);
+    assert!(get(&world.start(down.id()).await, "kept").await.is_some());
+    world.isolate(follower.id(), true);
+    leader.propose(put("missed", "v")).await.unwrap();
+    let reconnect = async {
+        tokio::time::sleep(Duration::from_millis(700)).await;
+        world.isolate(follower.id(), false);
+    };
+    tokio::join!(leader.defragment(), reconnect).0.unwrap();
+    assert!(get(&follower, "missed").await.is_some());
+    assert!(!log.text().contains("sending snapshot"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_a_quorum_only_committed_entries_are_erased() {
     let (world, [leader, follower, _]) = two_of_three().await;
     world.crash(follower.id()).await;
