@@ -32,7 +32,7 @@ recipients: []
 existingSecret: ""
 # HOST:PORT on the node at which /metrics is served without authentication. Empty disables it.
 metricsAddress: ""
-# More flags for `almadia backup follow`, such as --max-rate=20MiB.
+# More flags for `almadia backup follow`, such as --snapshot-every=12h.
 extraArgs: []
 
 resources:
