@@ -127,6 +127,12 @@ pub trait PeerNetwork: Send + Sync + 'static {
     /// Resolves `to`, connects and performs the handshake for one lane.
     fn dial(&self, to: PeerAddress, lane: Lane) -> DialFuture;
 
+    /// Like [`PeerNetwork::dial`], but never takes a spare connection, which a failover may need and which would hide a
+    /// broken link. Whatever only observes the cluster uses this.
+    fn dial_new(&self, to: PeerAddress, lane: Lane) -> DialFuture {
+        self.dial(to, lane)
+    }
+
     /// Returns why the last dial to `peer` failed, unless only the message tells.
     fn dial_cause(&self, _peer: MemberId) -> Option<DialCause> {
         None

@@ -179,18 +179,20 @@ pub fn decode<M: Message + Default>(frame: Bytes) -> Result<M, prost::DecodeErro
     M::decode(frame)
 }
 
+/// Sends a request without waiting for the response. Returns `None` if the pipe is broken.
+pub(crate) async fn send_request(pipe: &mut Pipe, number: u64, question: LeaderRequestKind) -> Option<()> {
+    let bytes = LeaderRequest::from(question).encode_bytes();
+    let request = Some(ForwardRequest::Ask(NumberedMessage { number, bytes }));
+    pipe.send.send(encode(&ToLeader { request, term: 0 })).await.ok()
+}
+
 /// Sends a request and waits for the response. Returns `None` if the pipe breaks or the peer does not support it.
 pub(crate) async fn ask(
     pipe: &mut Pipe,
     number: u64,
     question: LeaderRequestKind,
 ) -> Option<LeaderResponseKind> {
-    let bytes = LeaderRequest::from(question).encode_bytes();
-    let request = Some(ForwardRequest::Ask(NumberedMessage { number, bytes }));
-    pipe.send
-        .send(encode(&ToLeader { request, term: 0 }))
-        .await
-        .ok()?;
+    send_request(pipe, number, question).await?;
     loop {
         if let Some(ForwardReply::LeaderResponse(answer)) =
             decode::<ToFollower>(pipe.receive.recv().await?).ok()?.reply

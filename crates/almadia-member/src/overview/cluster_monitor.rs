@@ -44,6 +44,8 @@ pub struct ClusterMonitor {
 #[derive(Default)]
 struct MonitorConnection {
     pipe: Option<Pipe>,
+    /// Set for a console, which must not use up the connections that a failover needs.
+    is_observer: bool,
     number: u64,
     known: ReportOptions,
     heard: Option<Instant>,
@@ -97,6 +99,7 @@ impl ClusterMonitor {
         for membered in &members {
             let mut line = lines.remove(&membered.id).unwrap_or_default();
             line.known.tail = TAIL_ENTRIES;
+            line.is_observer = true;
             if membered.id == self.member.id() {
                 line.take(self.member.report(line.known), None);
                 self.lines.insert(membered.id, line);
@@ -144,7 +147,11 @@ impl MonitorConnection {
 
     async fn answer(&mut self, network: Arc<dyn PeerNetwork>, address: PeerAddress) -> Option<Report> {
         if self.pipe.is_none() {
-            self.pipe = network.dial(address, Lane::Forward).await.ok();
+            let dialed = match self.is_observer {
+                true => network.dial_new(address, Lane::Forward),
+                false => network.dial(address, Lane::Forward),
+            };
+            self.pipe = dialed.await.ok();
         }
         let pipe = self.pipe.as_mut()?;
         self.number += 1;

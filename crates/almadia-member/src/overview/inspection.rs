@@ -17,6 +17,10 @@ use tokio::time::{Instant, timeout};
 /// have waited for a busy member.
 const FAST_ROUND_TRIP: Duration = Duration::from_millis(20);
 
+/// A link test begins with this query, which no release knows. It exceeds a jumbo frame, so it reveals a link that
+/// carries heartbeats but no entries, and it fits TCP's initial window, so it costs no round trip.
+static PADDING: [u8; 10 << 10] = [0; _];
+
 /// An encoded response, or `None` if there is none.
 pub type InspectionFuture = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 
@@ -77,10 +81,17 @@ impl MemberInspector {
     /// # Errors
     /// Says why the peer did not respond within `limit`.
     pub async fn test_link(&self, peer: &ClusterMember, limit: Duration) -> Result<Duration, String> {
-        let mut times = Vec::new();
+        let (mut times, mut is_connected) = (Vec::new(), false);
         let test = async {
             let mut pipe = self.dial(peer).await?;
-            for number in 1.. {
+            is_connected = true;
+            wire::send_request(
+                &mut pipe,
+                1,
+                LeaderRequestKind::Inspect(Bytes::from_static(&PADDING)),
+            )
+            .await;
+            for number in 2.. {
                 let began = Instant::now();
                 let request = LeaderRequestKind::StatusQuery(ReportOptions::default());
                 let response = wire::ask(&mut pipe, number, request).await;
@@ -94,6 +105,7 @@ impl MemberInspector {
         };
         let error = match timeout(limit, test).await {
             Ok(Err(error)) => error,
+            _ if is_connected => format!("connected, but a large message had no response within {limit:?}"),
             _ => format!("no response within {limit:?}"),
         };
         times.into_iter().min().ok_or(error)
@@ -105,7 +117,7 @@ impl MemberInspector {
             .inner
             .overview
             .network()
-            .dial(address_of(peer), Lane::Forward);
+            .dial_new(address_of(peer), Lane::Forward);
         dialed.await.map_err(|error| error.to_string())
     }
 }

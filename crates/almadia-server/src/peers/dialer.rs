@@ -270,6 +270,11 @@ impl PeerNetwork for PeerDialer {
         })
     }
 
+    fn dial_new(&self, to: PeerAddress, lane: Lane) -> DialFuture {
+        let dialer = self.clone();
+        Box::pin(async move { dialer.connect_new(&to, lane).await })
+    }
+
     fn dial_cause(&self, peer: MemberId) -> Option<DialCause> {
         self.who.addresses.dial_cause(peer)
     }

@@ -112,6 +112,8 @@ async fn spare_connections_serve_every_lane_without_valid_certificates() {
     ca.revoke("peer");
     acceptor.look_again();
     let to = two.as_peer_at(2, "https://127.0.0.1:PORT");
+    dialer.dial_new(to.clone(), Lane::Forward).await.unwrap_err();
+    assert_eq!(one.who.reverse.ready_count(to.member), OFFERS_MAX);
     for lane in [
         Lane::Control,
         Lane::Control,

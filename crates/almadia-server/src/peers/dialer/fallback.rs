@@ -56,13 +56,20 @@ impl PeerDialer {
             .map_or(dialed, Ok)
     }
 
+    /// Opens a new connection, and so uses up no reverse connection.
+    pub(super) async fn connect_new(&self, to: &PeerAddress, lane: Lane) -> Result<Pipe, DialError> {
+        let hello = self.who.hello(to.member, &to.name, lane as u8);
+        match self.connect_to_registered(&to.urls, &hello).await {
+            Ok(pipe) => Ok(pipe),
+            Err(error) => self
+                .connect_to_listed(&to.urls, &hello, &error)
+                .await
+                .ok_or(error),
+        }
+    }
+
     /// Dials the configured addresses of a peer whose registered `urls` have failed with `error`.
-    pub(super) async fn connect_to_listed(
-        &self,
-        urls: &[String],
-        hello: &Hello,
-        error: &DialError,
-    ) -> Option<Pipe> {
+    async fn connect_to_listed(&self, urls: &[String], hello: &Hello, error: &DialError) -> Option<Pipe> {
         if !self.may_fall_back(hello.to) {
             return None;
         }

@@ -50,15 +50,7 @@ impl PeerDialer {
     async fn stay_connected_to(self, peer: PeerAddress) {
         let mut failures_count = 0_u32;
         loop {
-            let hello = self.who.hello(peer.member, &peer.name, Lane::Forward as u8);
-            let connected = match self.connect_to_registered(&peer.urls, &hello).await {
-                Ok(pipe) => Ok(pipe),
-                Err(error) => self
-                    .connect_to_listed(&peer.urls, &hello, &error)
-                    .await
-                    .ok_or(error),
-            };
-            match connected {
+            match self.connect_new(&peer, Lane::Forward).await {
                 Ok(mut pipe) => {
                     failures_count = 0;
                     pipe.receive.recv().await;
