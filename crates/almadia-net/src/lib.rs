@@ -9,6 +9,7 @@ pub mod url;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::tls::connector::{TlsFailure, connect_tls};
+    pub use crate::tls::file_check::check_tls_files;
     pub use crate::tls::web::{WebTrust, certificate_failure, web_client_config};
     pub use tokio_rustls::rustls::ClientConfig;
 }

@@ -5,6 +5,7 @@
 mod socket;
 
 use crate::handshakes::PendingHandshakes;
+use crate::inspection::FailedHandshakes;
 use crate::listen::{self, BoundListener, ListenError, ListenerProtocol};
 use crate::log_throttle::SharedLogThrottle;
 use crate::transport::{Socket, Transport};
@@ -20,7 +21,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
 
 #[doc(hidden)]
@@ -73,6 +74,7 @@ pub struct ClientListener {
     give: mpsc::Sender<ClientStream>,
     log_throttle: Arc<SharedLogThrottle>,
     metrics: Arc<HandshakeMetrics>,
+    pub(crate) failed_handshakes: FailedHandshakes,
     addresses: Vec<SocketAddr>,
     urls: Vec<(ListenerKind, String)>,
     sockets: Vec<Arc<BoundListener>>,
@@ -115,6 +117,7 @@ impl ClientListener {
             give,
             log_throttle: Arc::new(SharedLogThrottle::default()),
             metrics: Arc::default(),
+            failed_handshakes: Arc::default(),
             addresses: Vec::new(),
             urls: Vec::new(),
             sockets: Vec::new(),
@@ -165,6 +168,7 @@ impl ClientListener {
                 give: self.give.clone(),
                 log_throttle: self.log_throttle.clone(),
                 metrics: self.metrics.clone(),
+                failed_handshakes: self.failed_handshakes.clone(),
                 entrance,
             };
             let listener = Arc::new(listener);
@@ -244,6 +248,7 @@ struct ClientAcceptor {
     give: mpsc::Sender<ClientStream>,
     log_throttle: Arc<SharedLogThrottle>,
     metrics: Arc<HandshakeMetrics>,
+    failed_handshakes: FailedHandshakes,
     entrance: ListenerKind,
 }
 
@@ -328,6 +333,7 @@ impl ClientAcceptor {
     /// Counts a closed connection, and logs it in the same form as the API layer logs its limits.
     fn note_limit(&self, limit: &str, client: Option<SocketAddr>) {
         self.metrics.aborted.with(&[limit]).inc();
+        self.note_failure(client, format!("reached the limit {limit}"));
         let client = client.map(tracing::field::display);
         match self.log_throttle.is_due(limit) {
             true => warn!(client, limit, action = "close", "client reached a limit"),
@@ -335,8 +341,14 @@ impl ClientAcceptor {
         }
     }
 
+    fn note_failure(&self, client: Option<SocketAddr>, reason: String) {
+        self.failed_handshakes
+            .note((reason, client.map(|client| client.ip())), Instant::now());
+    }
+
     /// Logs a failure with rate limiting, so that misconfigured clients cannot flood the log.
     fn complain(&self, peer: Option<SocketAddr>, reason: &str) {
+        self.note_failure(peer, reason.to_owned());
         if self.log_throttle.is_due(reason) {
             let peer = peer.map_or_else(|| "a unix socket".to_owned(), |peer| peer.to_string());
             warn!(%peer, reason, "rejected client connection; repeats of this warning are suppressed for 30 seconds");

@@ -9,6 +9,7 @@ pub mod config;
 pub mod discovery;
 mod first_start;
 mod handshakes;
+mod inspection;
 mod kubernetes;
 mod leader_label;
 mod listen;
@@ -31,3 +32,9 @@ pub use metrics::{BodyVitals, PeerTraffic, ServerMetrics, Traffic};
 pub use released::{NOT_YET, Serve, Serving, Started, Starting, chance, data_dir, run, url, wished};
 pub use server::{Server, ServerError, run_checked, run_from_start};
 pub use starting::{MemberHandles, ServeFromStart, StartupHandles, StartupState};
+
+/// Items for Almadia's own crates, without a compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::inspection::{FailedHandshakes, check_tls_files, failed_handshakes};
+}

@@ -27,7 +27,7 @@ const PLAIN_ANSWER: &[u8] =
 /// Performs server-side TLS handshakes.
 #[derive(Debug)]
 pub struct Acceptor {
-    live: Reloadable<ServerConfig>,
+    pub(super) live: Reloadable<ServerConfig>,
     peer_hosts: Vec<String>,
     origins: san_check::OriginCheck,
     files: TlsFiles,

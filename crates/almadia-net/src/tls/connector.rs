@@ -32,7 +32,7 @@ const SYSTEM_BUNDLES: [&str; 4] = [
 /// Performs client-side TLS handshakes.
 #[derive(Debug)]
 pub struct Connector {
-    live: Reloadable<ClientConfig>,
+    pub(super) live: Reloadable<ClientConfig>,
 }
 
 /// The CAs that a client trusts.

@@ -10,6 +10,7 @@ pub mod auto;
 pub mod certificate;
 mod chain;
 pub(crate) mod connector;
+pub(crate) mod file_check;
 pub mod issue;
 mod names;
 mod pem;
