@@ -33,7 +33,8 @@ pub(crate) async fn get(address: &Address, path: &str, bytes_max: u64) -> Option
     let host = address
         .socket_path()
         .map_or(address.authority.as_str(), |_| address.host());
-    let request = &format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
+    // With HTTP/1.1, etcd would send a long body in chunks.
+    let request = &format!("GET {path} HTTP/1.0\r\nhost: {host}\r\nconnection: close\r\n\r\n");
     match address.socket_path() {
         Some(path) => probe(UnixStream::connect(path).await.ok()?, address, request, bytes_max).await,
         None => {

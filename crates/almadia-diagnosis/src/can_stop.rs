@@ -1,10 +1,10 @@
 //! Decides whether the cluster stays healthy without one member.
 //!
-//! Unlike the rules, it needs evidence of health: a member about which nothing is known does not count.
+//! Unlike the rules, it needs proof: each survivor has just served a read, and the member has loaded its files again.
 
 use almadia_proto::almadia_v1::{ClusterFacts, FailureCause};
 
-use crate::facts::{ClusterState, MemberState, Presence, inspection_error_cause, names};
+use crate::facts::{ClusterState, MemberState, Presence, inspection_error_cause, is_etcd, names};
 use crate::finding::Finding;
 use crate::text::without_controls;
 
@@ -61,8 +61,12 @@ fn judge(
     if !cluster.has_leader() {
         return Err("the cluster has no leader".to_owned());
     }
+    let endangers = |finding: &&Finding| {
+        finding.endangers_restart
+            || finding.kind == "cannot_restart" && finding.member.as_ref() == Some(&stopped.name)
+    };
     if stopped.presence == Presence::Running
-        && let Some(finding) = findings.iter().find(|finding| finding.endangers_restart)
+        && let Some(finding) = findings.iter().find(endangers)
     {
         return Err(format!("it may be unable to rejoin, because {}", finding.message));
     }
@@ -77,6 +81,7 @@ fn judge(
     let (healthy, unhealthy): (Vec<_>, Vec<_>) = others.partition(|member| {
         member.is_working()
             && member.has_leader().is_some()
+            && member.read_error().is_none_or(str::is_empty)
             && inspection_error_cause(member.facts) != FailureCause::Timeout
             && member.metric("almadia_recovered") != Some(0.0)
             && !impaired.contains(&&member.id)
@@ -92,21 +97,49 @@ fn judge(
             cluster.voter_count()
         )
     };
-    let tested = healthy
-        .iter()
-        .filter(|member| member.facts.inspection_error.is_empty());
-    let lacks_tests = tested.count() < cluster.survivors_needed()
-        && findings.iter().any(|finding| finding.kind == "not_inspected");
-    if healthy.len() >= cluster.survivors_needed() && lacks_tests {
-        Err(
-            "the other members' disks and links were not tested; to accept that, add --ignore not_inspected"
-                .to_owned(),
-        )
-    } else if healthy.len() >= cluster.survivors_needed() {
-        Ok(format!("{need}, and these are healthy: {}", names(healthy)))
-    } else if unhealthy.is_empty() {
-        Err(need)
-    } else {
-        Err(format!("{need}, and cannot rely on {}", names(unhealthy)))
+    if healthy.len() < cluster.survivors_needed() {
+        return Err(match unhealthy.is_empty() {
+            true => need,
+            false => format!("{need}, and cannot rely on {}", names(unhealthy)),
+        });
     }
+    match missing_proof(cluster, &healthy, stopped) {
+        Some(gap) if findings.iter().any(|finding| finding.kind == "not_inspected") => {
+            Err(format!("{gap}; to accept that, add --ignore not_inspected"))
+        }
+        _ => Ok(format!("{need}, and these are healthy: {}", names(healthy))),
+    }
+}
+
+fn missing_proof(
+    cluster: &ClusterState<'_>,
+    survivors: &[&MemberState<'_>],
+    stopped: &MemberState<'_>,
+) -> Option<&'static str> {
+    let tested = survivors.iter().filter(|member| {
+        let has_synced = member
+            .facts
+            .host
+            .as_ref()
+            .is_some_and(|host| host.sync_ms.is_some());
+        let is_connected = |peer: &&MemberState<'_>| peer.id == member.id || member.link_to(peer).is_some();
+        member.read_error().is_some()
+            && match is_etcd(member.facts) {
+                true => survivors.iter().all(is_connected),
+                false => has_synced && member.facts.inspection_error.is_empty(),
+            }
+    });
+    if tested.count() < cluster.survivors_needed() {
+        return Some("the other members' reads, disks and links were not all tested");
+    }
+    // etcd and earlier releases cannot test their files. Only certificates change without an operator.
+    let mut urls = stopped
+        .facts
+        .member
+        .iter()
+        .flat_map(|member| member.peer_ur_ls.iter().chain(&member.client_ur_ls));
+    let has_tls = urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"));
+    let needs_test = has_tls || stopped.has_full_report();
+    (needs_test && stopped.presence == Presence::Running && stopped.restart_error().is_none())
+        .then_some("the files that its restart needs were not tested")
 }

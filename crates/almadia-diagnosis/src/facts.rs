@@ -7,11 +7,15 @@ use almadia_proto::internal::{failure_cause, link_failure_cause};
 
 use crate::metrics::samples;
 
+pub(crate) const ETCDCTL: &str = "etcdctl";
+
 const HAS_LEADER: &str = "etcd_server_has_leader";
 
 pub(crate) struct ClusterState<'a> {
     pub(crate) facts: &'a ClusterFacts,
     members: Vec<MemberState<'a>>,
+    /// The endpoints of other clusters, which only one rule examines.
+    pub(crate) foreign: Vec<MemberState<'a>>,
 }
 
 pub(crate) struct MemberState<'a> {
@@ -64,6 +68,36 @@ pub fn member_id(facts: &MemberFacts) -> Option<u64> {
         .or_else(|| u64::from_str_radix(samples(facts, "etcd_server_id").next()?.label(), 16).ok())
 }
 
+/// Returns the ID of the cluster that the member at an endpoint has reported.
+pub fn cluster_id(facts: &MemberFacts) -> Option<u64> {
+    Some(facts.status.as_ref()?.header?.cluster_id)
+}
+
+/// Returns whether every voter has passed its read test.
+pub fn has_served(facts: &ClusterFacts) -> bool {
+    let cluster = ClusterState::new(facts);
+    cluster.is_listed()
+        && cluster
+            .members()
+            .all(|member| !member.votes || member.read_error() == Some(""))
+}
+
+/// Returns the voters to which a suggested command can be sent.
+pub fn serving_members(facts: &ClusterFacts) -> Vec<&MemberFacts> {
+    let members = ClusterState::new(facts).members.into_iter();
+    let serving =
+        members.filter(|member| member.votes && is_running(member.facts) && member.facts.error.is_empty());
+    serving.map(|member| member.facts).collect()
+}
+
+/// Without metrics, as behind etcd's `--listen-client-http-urls`, etcd is what has none of Almadia's services.
+pub(crate) fn is_etcd(facts: &MemberFacts) -> bool {
+    match facts.metrics.is_empty() {
+        true => facts.status.is_some() && facts.health.is_none() && facts.slow_requests.is_none(),
+        false => samples(facts, "etcd_server_go_version").next().is_some(),
+    }
+}
+
 pub(crate) fn error_cause(facts: &MemberFacts) -> FailureCause {
     recorded_cause(facts.error_cause(), &facts.error)
 }
@@ -94,12 +128,37 @@ fn quorum_of(voter_count: usize) -> usize {
 
 impl<'a> ClusterState<'a> {
     pub(crate) fn new(facts: &'a ClusterFacts) -> Self {
-        let members = facts
+        let own = facts
+            .members
+            .iter()
+            .filter(|facts| facts.member.is_some())
+            .find_map(cluster_id);
+        let (foreign, members) = facts
             .members
             .iter()
             .map(|member| MemberState::new(facts, member))
-            .collect();
-        Self { facts, members }
+            .partition(|member| {
+                own.zip(cluster_id(member.facts))
+                    .is_some_and(|(own, id)| own != id)
+            });
+        Self {
+            facts,
+            members,
+            foreign,
+        }
+    }
+
+    pub(crate) fn etcd_members(&self) -> impl Iterator<Item = &MemberState<'a>> {
+        self.members().filter(|member| is_etcd(member.facts))
+    }
+
+    pub(crate) fn is_etcd(&self) -> bool {
+        self.etcd_members().next().is_some()
+    }
+
+    /// Returns the program for the commands that both programs have.
+    pub(crate) fn tool(&self) -> &'static str {
+        if self.is_etcd() { ETCDCTL } else { "almadia" }
     }
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &MemberState<'a>> + Clone {
@@ -216,6 +275,31 @@ impl<'a> MemberState<'a> {
         }
     }
 
+    /// Returns the result of the read test: empty after a success, and `None` without a test.
+    pub(crate) fn read_error(&self) -> Option<&'a str> {
+        Some(&self.facts.read_test.as_ref()?.error)
+    }
+
+    /// The same for the test of the files that a restart needs.
+    pub(crate) fn restart_error(&self) -> Option<&'a str> {
+        Some(&self.facts.host.as_ref()?.restart_test.as_ref()?.error)
+    }
+
+    /// Whether the member has reported its symptoms and limits itself, which release 0.4.0 does not.
+    pub(crate) fn has_full_report(&self) -> bool {
+        !self.facts.limits.is_empty()
+    }
+
+    /// Returns the names of the active alarms. etcd's status lists them as `memberID:1 alarm:NOSPACE`.
+    pub(crate) fn alarms(&self) -> impl Iterator<Item = &'a str> {
+        let errors = self.facts.status.iter().flat_map(|status| &status.errors);
+        let metrics = samples(self.facts, "etcd_debugging_server_alarms").filter(|alarm| alarm.value > 0.0);
+        let listed = errors
+            .filter(|_| is_etcd(self.facts))
+            .filter_map(|error| Some(error.split_once("alarm:")?.1.trim()));
+        metrics.map(|alarm| alarm.label_of("alarm_type")).chain(listed)
+    }
+
     pub(crate) fn has_lost_files(&self) -> bool {
         self.health_problem() == Some("files_lost")
     }
@@ -246,7 +330,11 @@ fn presence(cluster: &ClusterFacts, facts: &MemberFacts, id: u64, seen: Option<&
     // A member that has never published its name is new, and has lost nothing.
     let has_started_before = !name.is_empty();
     // The leader takes a moment to notice a failure, so a link test is the better evidence.
-    let is_reached = match links.is_empty() {
+    // After a failed handshake, the established connections may still work.
+    let is_reached = match links
+        .iter()
+        .all(|link| link_cause(link, name) == FailureCause::Tls)
+    {
         true => seen.is_some_and(|seen| seen.heard),
         false => links.iter().any(|link| link.error.is_empty()),
     };

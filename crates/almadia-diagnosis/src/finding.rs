@@ -44,7 +44,7 @@ pub struct Finding {
     pub message: String,
     /// What to do; may be empty.
     pub advice: String,
-    /// Shell commands that carry out the advice, in order. Each begins with `almadia`.
+    /// Shell commands that carry out the advice, in order. Each begins with `almadia`, or with `etcdctl` for etcd.
     pub commands: Vec<String>,
     /// The members that a quorum should not depend on: one member, or the two ends of a link.
     pub(crate) impaired: Vec<u64>,
@@ -74,8 +74,12 @@ impl Finding {
     }
 
     /// Adds a command, whose arguments must be quoted.
-    pub(crate) fn run(mut self, arguments: impl AsRef<str>) -> Self {
-        self.commands.push(format!("almadia {}", arguments.as_ref()));
+    pub(crate) fn run(self, arguments: impl AsRef<str>) -> Self {
+        self.run_with("almadia", arguments)
+    }
+
+    pub(crate) fn run_with(mut self, program: &str, arguments: impl AsRef<str>) -> Self {
+        self.commands.push(format!("{program} {}", arguments.as_ref()));
         self
     }
 

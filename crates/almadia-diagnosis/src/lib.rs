@@ -7,7 +7,9 @@ mod can_stop;
 mod facts;
 mod finding;
 mod metrics;
+mod requests;
 mod rules;
+mod scrapes;
 #[cfg(test)]
 mod tests;
 pub mod text;
@@ -20,6 +22,15 @@ pub use facts::{failure_tolerance, is_running, member_id};
 pub use finding::{Finding, Severity};
 pub use metrics::metric_samples;
 
+/// Items for Almadia's own crates, without a compatibility promise.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::facts::{cluster_id, has_served, serving_members};
+    pub use crate::requests::{READ_TEST_KEY, READ_TEST_MAX, is_application_method};
+    pub use crate::scrapes::add_second_scrape;
+    pub use crate::thresholds::SLOW_REQUEST;
+}
+
 /// Applies all rules. The worst finding comes first, and a cause before its symptoms.
 pub fn findings(facts: &ClusterFacts) -> Vec<Finding> {
     let cluster = facts::ClusterState::new(facts);
@@ -27,10 +38,18 @@ pub fn findings(facts: &ClusterFacts) -> Vec<Finding> {
     for rule in rules::RULES {
         match rule {
             rules::Rule::Cluster(rule) => findings.extend(rule(&cluster)),
+            rules::Rule::Several(rule) => findings.extend(rule(&cluster)),
+            rules::Rule::Etcd(rule) => {
+                findings.extend(cluster.etcd_members().filter_map(|member| rule(&cluster, member)))
+            }
             rules::Rule::Member(rule) => {
                 findings.extend(cluster.members().filter_map(|member| rule(&cluster, member)))
             }
         }
+    }
+    // Without a majority of the endpoints, it is unknown which cluster the operator means.
+    if cluster.foreign.len() >= cluster.running().count().max(1) {
+        findings.iter_mut().for_each(|finding| finding.commands.clear());
     }
     findings.sort_by_key(|finding| finding.severity);
     findings

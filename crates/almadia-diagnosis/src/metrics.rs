@@ -29,6 +29,13 @@ impl<'a> MetricSample<'a> {
             .and_then(|labels| labels.rsplit_once("=\""));
         label.map_or("", |(_, value)| value)
     }
+
+    /// Returns the value of a label that cannot contain a comma or a quote.
+    pub(crate) fn label_of(&self, name: &str) -> &'a str {
+        let mut labels = self.labels.split(['{', ',', '}']);
+        let value = labels.find_map(|label| label.strip_prefix(name)?.strip_prefix('='));
+        value.unwrap_or_default().trim_matches('"')
+    }
 }
 
 /// Returns the samples of a metric. The name may include all labels of one sample.

@@ -1,10 +1,14 @@
 //! Tests the rules on a cluster of three members, and compares them with the documentation.
 
+mod etcd;
+mod proof;
+mod symptoms;
+
 use std::sync::LazyLock;
 
 use almadia_proto::almadia_v1::{
     Activity, ClusterFacts, ClusterMember, ClusterResponse, FailureCause, HostFacts, LinkTest, LookupFailure,
-    MemberEvent, MemberFacts, MemberHealthResponse, TopResponse,
+    MemberEvent, MemberFacts, MemberHealthResponse, TestResult, TopResponse,
 };
 use almadia_proto::etcdserverpb::Member;
 use almadia_proto::message;
@@ -34,7 +38,11 @@ fn healthy() -> ClusterFacts {
                 ..Member::default()
             }),
             health: Some(MemberHealthResponse::default()),
-            host: Some(message!(HostFacts { sync_ms: Some(1) })),
+            host: Some(message!(HostFacts {
+                sync_ms: Some(1),
+                restart_test: tested("")
+            })),
+            read_test: tested(""),
             links: peers.map(|peer_id| message!(LinkTest { peer_id })).collect(),
             metrics: metric_samples(&format!(
                 "etcd_server_has_leader 1\netcd_server_is_leader {}\nalmadia_build_info{{version=\"1\"}} 1",
@@ -47,6 +55,17 @@ fn healthy() -> ClusterFacts {
         members: IDS.map(member).into(),
         leader_view: Some(view("VVV"))
     })
+}
+
+fn tested(error: &str) -> Option<TestResult> {
+    Some(message!(TestResult {
+        error: error.to_owned()
+    }))
+}
+
+/// Parses samples that are separated by semicolons, and have single quotes.
+fn scrape(text: &str) -> Vec<String> {
+    metric_samples(&text.replace('\'', "\"").replace(';', "\n"))
 }
 
 /// `V` is a voter and `L` a learner. Unreachable members are in lower case.
@@ -178,11 +197,17 @@ fn metrics_of_the_leader_reveal_problems() {
         ("almadia_last_backup_timestamp_seconds 0;process_start_time_seconds 1", "backup_old?", "abc"),
         ("almadia_last_backup_timestamp_seconds 0;process_start_time_seconds 990000", "", "abc"),
         ("almadia_build_info{version='2'} 1", "mixed_versions?", "abc"),
+        ("almadia_live_bytes 80;etcd_server_quota_backend_bytes 100", "limit_near:a?", "abc"),
+        ("almadia_live_bytes 80;etcd_server_quota_backend_bytes 0", "", "abc"),
+        ("almadia_disk_free_bytes 20;almadia_disk_bytes 100", "limit_near:a?", "abc"),
+        ("almadia_disk_free_bytes 2e10;almadia_disk_bytes 2e11", "", "abc"),
+        ("process_open_fds 80;process_max_fds 100", "limit_near:a?", "abc"),
+        ("process_open_fds 79;process_max_fds 100", "", "abc"),
         ("almadia_cluster_wished_size 5", "size_differs?", "abc"),
         ("almadia_watcher_lag_revisions 5000", "slow_watcher:a?", "abc"),
     ] {
         let mut facts = healthy();
-        facts.members[0].metrics.splice(..0, metrics.replace('\'', "\"").split(';').map(str::to_owned));
+        facts.members[0].metrics.splice(..0, scrape(metrics));
         check(&facts, expected, stoppable);
     }
 }
@@ -387,7 +412,7 @@ fn accepted_load_is_summed_over_members() {
             member.activity = Some(message!(TopResponse {
                 interval_ms: 5000,
                 clients: vec![row("h", 2000), row("h:1", 1000)],
-                prefixes: vec![row("/a/", 2000), row("/a/b c/", 1900), row("/a/b c/d/", 1000)],
+                prefixes: vec![row("/a/", 2000), row("/a/b c/", 1900)],
             }));
         }
         check(&facts, expected, "abc");
@@ -410,6 +435,7 @@ fn thresholds_agree_with_alerts_and_runbooks() {
         ("SlowDisk", format!("> {}\n", seconds(SLOW_SYNC_MS)), format!("{SLOW_SYNC_MS} ms")),
         ("DiskStalled", format!("> {}\n", seconds(STALLED_SYNC_MS)), format!("{} s", seconds(STALLED_SYNC_MS))),
         ("SlowQuorum", format!("> {}\n", seconds(SLOW_ROUND_TRIP_MS)), format!("{SLOW_ROUND_TRIP_MS} ms")),
+        ("SlowRequests", format!("> {}\n", SLOW_REQUEST.as_secs()), format!("{} s", SLOW_REQUEST.as_secs())),
         ("ClockSkew", format!("> {CLOCK_SKEW_SECONDS}\n"), format!("{CLOCK_SKEW_SECONDS} s")),
         ("FollowerLagging", format!("> {LAG_ENTRIES}\n"), format!("{LAG_ENTRIES} entries")),
         ("FrequentElections", format!("[{ELECTION_WINDOW_MINUTES}m])) >= {ELECTION_COUNT}\n"), format!("{ELECTION_COUNT} times within {ELECTION_WINDOW_MINUTES} minutes")),
@@ -427,6 +453,16 @@ fn thresholds_agree_with_alerts_and_runbooks() {
     }
 }
 
+#[test]
+fn manual_has_a_counterpart_of_every_alert() {
+    for alert in ALERTS
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- alert: "))
+    {
+        assert!(MANUAL.contains(&format!("#{})", alert.to_lowercase())), "{alert}");
+    }
+}
+
 /// A misspelled or renamed metric would silently disable its rule.
 #[test]
 fn rules_read_only_exported_metrics() {
@@ -436,6 +472,7 @@ fn rules_read_only_exported_metrics() {
         include_str!("facts.rs"),
         include_str!("rules/backups.rs"),
         include_str!("rules/clients.rs"),
+        include_str!("rules/limits.rs"),
         include_str!("rules/members.rs"),
         include_str!("rules/network.rs"),
         include_str!("rules/storage.rs"),
@@ -446,7 +483,12 @@ fn rules_read_only_exported_metrics() {
             .iter()
             .any(|start| text.starts_with(start))
     }) {
-        assert!(exported.contains(name), "{name}");
+        // This one identifies etcd.
+        assert_eq!(
+            exported.contains(name),
+            name != "etcd_server_go_version",
+            "{name}"
+        );
     }
 }
 

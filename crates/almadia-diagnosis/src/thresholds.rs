@@ -1,5 +1,9 @@
 //! Defines the limits of the rules. Tests compare them with the alerts and runbooks.
 
+use std::time::Duration;
+
+/// A request that takes longer is a symptom.
+pub const SLOW_REQUEST: Duration = Duration::from_secs(1);
 pub(crate) const SLOW_SYNC_MS: u64 = 100;
 /// A write can wait for two syncs.
 pub(crate) const SLOW_SYNC_WAIT_MS: u64 = 2 * SLOW_SYNC_MS;
@@ -16,6 +20,7 @@ pub(crate) const CERTIFICATE_DAYS: f64 = 14.0;
 
 // No alert covers the following.
 
+pub(crate) const LIMIT_SHARE: f64 = 0.8;
 /// Half of the proposal queue.
 pub(crate) const QUEUED_PROPOSALS: f64 = 2500.0;
 pub(crate) const HEAVY_WRITES_PER_SECOND: f64 = 1000.0;

@@ -62,6 +62,7 @@ pub use transport::connection_info::{CertificateName, ConnectionInfo, Origin};
 pub mod internal {
     pub use crate::backend::api_backend::ApiBackend;
     pub use crate::backend::member_backend::MemberBackend;
+    pub use crate::metrics::symptoms::symptom;
     pub use crate::serve::ServeOptions;
     pub use almadia_proto::internal::{ServerError, failure_cause};
 }

@@ -8,6 +8,7 @@ use crate::context::{Call, ServiceContext};
 use crate::error::ApiError;
 use crate::http as web;
 use crate::http::startup::{self, StartupStatus};
+use crate::metrics::symptoms::ObservedRequest;
 use crate::metrics::{MethodMetrics, Metrics};
 use crate::proto::METHODS;
 use crate::services::{
@@ -263,19 +264,23 @@ async fn answer<B: ApiBackend>(
         (Err(status), Some(method)) => return Ok(method.note(status.into_http(), ())),
         (Err(status), None) => return Ok(status.into_http()),
     };
-    let client = call.address();
     let stream_connection = call
         .connection()
         .filter(|_| method.is_some_and(MethodMetrics::is_stream));
     let open = stream_connection.map(InFlightRequests::open);
     let unanswered = method.map(MethodMetrics::unanswered);
-    let begun = Instant::now();
+    let mut observed = ObservedRequest {
+        symptoms: shared.metrics.symptoms(),
+        method,
+        client: call.address(),
+        begun: Instant::now(),
+    };
     let mut answering =
         route(&shared, uri.path(), call).unwrap_or_else(|status| Box::pin(ready(Some(status.into_http()))));
     if let Some(timeout) = timeout {
         answering = with_deadline(
             answering,
-            begun + timeout,
+            observed.begun + timeout,
             method.is_some_and(MethodMetrics::is_stream),
         );
     }
@@ -284,8 +289,9 @@ async fn answer<B: ApiBackend>(
     let Some((method, unanswered)) = method.zip(unanswered) else {
         return Ok(response);
     };
+    let (client, begun, answered) = (observed.client, observed.begun, Instant::now());
+    observed.end(response.headers(), &trace, answered);
     if !method.is_stream() {
-        let answered = Instant::now();
         method.note_answer(&response, &trace, begun, answered);
         let answered = CompletedRequest {
             method: method.name(),

@@ -75,6 +75,7 @@ fn without_url_secrets(text: &str) -> String {
 
 fn encode(mut facts: ClusterFacts, has_key_names: bool) -> String {
     facts.bundle_version = VERSION;
+    super::redaction::remove_free_text(&mut facts);
     if !has_key_names {
         remove_key_names(&mut facts);
     }

@@ -3,9 +3,11 @@
 //! Each member is asked directly. One also asks its peers, which covers members that only the cluster can reach. What a
 //! member cannot or may not report is read from its older services and from `/metrics`, which needs no login.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use almadia_diagnosis::{is_running, member_id, metric_samples};
+use almadia_diagnosis::internal::{READ_TEST_MAX, cluster_id};
+use almadia_diagnosis::{is_running, member_id};
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::diagnosis_client::DiagnosisClient;
 use almadia_proto::almadia_v1::member_health_client::MemberHealthClient;
@@ -24,6 +26,7 @@ use futures_util::future::{join_all, select_ok};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Response, Status};
 
+use super::observe;
 use crate::cluster::Cluster;
 use crate::dial::when_serving;
 use crate::error::CommandError;
@@ -35,7 +38,7 @@ use crate::request_failure::{NO_RESPONSE, RequestFailure};
 use crate::{broadcast, startup_probe};
 
 /// A longer response is discarded. It may have the metrics of all members.
-const RESPONSE_BYTES_MAX: usize = 32 << 20;
+pub(super) const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// A member that is cut off would wait for the leader's view until the timeout.
 const LEADER_VIEW_MAX: Duration = Duration::from_secs(2);
@@ -109,11 +112,7 @@ async fn examine(cluster: &Cluster, address: &Address, relays: bool) -> Endpoint
         let connection = connection.map_err(|status| RequestFailure::from(&status))?;
         Ok(ask_services(cluster, connection, relays, deadline).await)
     };
-    let scrape = timeout_at(
-        deadline,
-        startup_probe::get(address, "/metrics", RESPONSE_BYTES_MAX as u64),
-    );
-    let (report, scrape) = tokio::join!(ask, scrape);
+    let (report, scrape) = tokio::join!(ask, observe::scrape(address, deadline));
     let mut report = report.unwrap_or_else(|failure| EndpointReport {
         own: message!(MemberFacts {
             error: failure.message,
@@ -122,12 +121,8 @@ async fn examine(cluster: &Cluster, address: &Address, relays: bool) -> Endpoint
         ..EndpointReport::default()
     });
     report.own.endpoint.clone_from(&address.authority);
-    if let Ok(Some(response)) = scrape
-        && let Some((_, text)) = response.split_once("\r\n\r\n")
-        && text.contains("# TYPE etcd_")
-        && report.own.metrics.is_empty()
-    {
-        report.own.metrics = metric_samples(text);
+    if report.own.symptom_window_ms == 0 {
+        observe::complete(&mut report.own, address, scrape, deadline).await;
     }
     if !is_running(&report.own) && report.own.error.is_empty() {
         report.own.error = std::mem::take(&mut report.own.inspection_error);
@@ -176,12 +171,18 @@ async fn ask_services(
         }
     }
     (report.own.status, report.own.slow_requests) = (status.ok(), slow.ok());
+    // A read that is cut short would prove nothing.
+    let has_time = deadline - Instant::now() >= READ_TEST_MAX.min(cluster.timeout() / 2);
+    // A learner rejects linearizable reads, and a member list too.
+    if report.own.read_test.is_none() && !report.listed.is_empty() && has_time {
+        report.own.read_test = observe::test_read(connection, deadline).await;
+    }
     report.cluster.retention = retention.ok();
     report.cluster.leader_view = leader_view.ok().and_then(Result::ok);
     report
 }
 
-async fn until<T>(
+pub(super) async fn until<T>(
     deadline: Instant,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Status> {
@@ -205,8 +206,27 @@ fn explain<'a>(cluster: &Cluster, status: &'a Status) -> &'a str {
     }
 }
 
+/// Removes the reports of all clusters but the one with the most responding members, and returns their facts.
+fn extract_foreign(reports: &mut Vec<EndpointReport>) -> Vec<MemberFacts> {
+    let sizes = reports.iter().filter_map(|report| {
+        let id = cluster_id(&report.own)?;
+        let same = reports.iter().filter(|other| cluster_id(&other.own) == Some(id));
+        Some((
+            BTreeSet::from_iter(same.map(|other| member_id(&other.own))).len(),
+            report.listed.len(),
+            id,
+        ))
+    });
+    let largest = sizes.max().map(|(.., id)| id);
+    let foreign = reports.extract_if(.., |report| {
+        cluster_id(&report.own).is_some_and(|id| Some(id) != largest)
+    });
+    foreign.map(|report| report.own).collect()
+}
+
 /// Returns one entry for each member, followed by the endpoints that belong to none.
 fn merge(cluster: &Cluster, mut reports: Vec<EndpointReport>) -> ClusterFacts {
+    let foreign = extract_foreign(&mut reports);
     // The most advanced member has the current membership.
     reports.sort_by_key(|report| {
         std::cmp::Reverse(
@@ -249,7 +269,7 @@ fn merge(cluster: &Cluster, mut reports: Vec<EndpointReport>) -> ClusterFacts {
         own.member = Some(member);
         members.push(own);
     }
-    for mut stray in direct {
+    for mut stray in direct.into_iter().chain(foreign) {
         stray.member = None;
         if member_id(&stray).is_none_or(|id| members.iter().all(|known| member_id(known) != Some(id))) {
             members.push(stray);

@@ -1,7 +1,10 @@
 //! Explains what is wrong with a cluster, and what to do next: `almadia doctor`.
 
+mod addressing;
 mod bundle;
 mod collect;
+mod observe;
+mod redaction;
 mod render;
 
 use std::path::PathBuf;
@@ -50,9 +53,12 @@ pub async fn run(
     arguments: &DoctorArguments,
     connect: impl FnOnce() -> Result<Cluster, CommandError>,
 ) -> Result<Report, CommandError> {
-    let facts = match &arguments.from {
-        Some(path) => bundle::read(path)?,
-        None => collect::facts(&connect()?).await?,
+    let (facts, given) = match &arguments.from {
+        Some(path) => (bundle::read(path)?, Vec::new()),
+        None => {
+            let cluster = connect()?;
+            (collect::facts(&cluster).await?, cluster.addresses().to_vec())
+        }
     };
     if let Some(path) = &arguments.bundle {
         bundle::write(path, facts.clone(), arguments.key_names)?;
@@ -65,11 +71,7 @@ pub async fn run(
             .iter()
             .any(|kind| kind.trim().replace('-', "_") == finding.kind)
     });
-    let options =
-        render::connection_options(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
-    for command in findings.iter_mut().flat_map(|finding| &mut finding.commands) {
-        command.push_str(&options);
-    }
+    addressing::address_commands(&mut findings, &facts, &given);
     let verdict = arguments
         .can_stop
         .as_ref()

@@ -4,7 +4,7 @@ use almadia_diagnosis::{Finding, Severity, StopVerdict};
 use almadia_proto::almadia_v1::ClusterFacts;
 use serde_json::{Value, json};
 
-use crate::output::{Report, format_time, shell_word};
+use crate::output::{Report, format_time};
 
 pub(super) fn report(
     facts: &ClusterFacts,
@@ -28,7 +28,10 @@ pub(super) fn report(
         text += &format!("note: the bundle was written at {time}\n");
     }
     if is_healthy && verdict.is_none() {
-        text += "no problems found\n";
+        text += match almadia_diagnosis::internal::has_served(facts) {
+            true => "no problems found\n",
+            false => "no problem is known, but not every voter was seen to serve a request\n",
+        };
     }
     Report::new(text.trim_end().to_owned() + "\n", json)
 }
@@ -43,41 +46,4 @@ fn paragraph(finding: &Finding) -> String {
     }
     text.extend(finding.commands.iter().map(|command| format!("    {command}\n")));
     text + "\n"
-}
-
-/// Returns the options of a command line that a suggested command needs to reach the same cluster, without passwords.
-pub(super) fn connection_options(mut words: impl Iterator<Item = String>) -> String {
-    let mut options = String::new();
-    while let Some(word) = words.next() {
-        let (flag, attached) = word
-            .split_once('=')
-            .map_or((&*word, None), |(flag, value)| (flag, Some(value)));
-        let mut value = || {
-            attached
-                .map(str::to_owned)
-                .or_else(|| words.next())
-                .unwrap_or_default()
-        };
-        let value = match flag {
-            "--endpoints" => Vec::from_iter(value().split(',').map(crate::login::without_user)).join(","),
-            "--cacert" | "--cert" | "--key" | "--discovery-srv" | "--discovery-srv-name" => value(),
-            "--user" => value().split(':').next().unwrap_or_default().to_owned(),
-            "--insecure-skip-tls-verify" | "--insecure-transport" => attached.unwrap_or("true").to_owned(),
-            _ => continue,
-        };
-        options += &format!(" {flag}={}", shell_word(value.as_bytes()));
-    }
-    options
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn suggested_commands_repeat_connection_options_but_no_password() {
-        let line = "almadia --endpoints a:1,b:2 doctor --user=root:pw --password pw --key-names --cacert $ca -o json";
-        let options = connection_options(line.split(' ').map(str::to_owned));
-        assert_eq!(options, " --endpoints=a:1,b:2 --user=root --cacert='$ca'");
-    }
 }

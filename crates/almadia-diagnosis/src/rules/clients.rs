@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use almadia_metrics::format_size;
 use almadia_proto::almadia_v1::{Activity, TopResponse};
+use almadia_proto::quota_preset::KUBERNETES_PREFIX;
 
 use crate::facts::{ClusterState, MemberState, names};
 use crate::finding::Finding;
@@ -21,12 +22,19 @@ const PREFIX_SHARE_MIN: f64 = 0.8;
 /// The suggested rate limit, as a share of a heavy load.
 const SUGGESTED_SHARE: f64 = 0.1;
 
+/// The sampled writes of a prefix may exceed those of its only writer by this factor.
+const ROUNDING: f64 = 1.01;
+
+/// The directories of Kubernetes' heartbeats and leader elections.
+const HEARTBEAT_DIRECTORIES: [&[u8]; 3] = [b"leases", b"masterleases", b"minions"];
+
 /// The accepted requests of a client or a prefix per second, on all members.
 #[derive(Default)]
 struct RequestRates<'a> {
     writes: f64,
     written_bytes: f64,
     reads: f64,
+    read_bytes: f64,
     members: Vec<&'a MemberState<'a>>,
 }
 
@@ -38,24 +46,26 @@ impl RequestRates<'_> {
 
     /// A read counts as a tenth of a write.
     fn load(&self) -> f64 {
-        self.write_load() + self.reads / HEAVY_WRITES_PER_SECOND / 10.0
+        self.write_load()
+            + (self.reads / HEAVY_WRITES_PER_SECOND).max(self.read_bytes / HEAVY_BYTES_PER_SECOND) / 10.0
     }
 }
 
 pub(super) fn busiest_client(cluster: &ClusterState<'_>) -> Option<Finding> {
     let clients = rates(cluster, |top| &top.clients).into_iter();
     let (client, rate) = clients.max_by(|(_, one), (_, other)| one.load().total_cmp(&other.load()))?;
-    let prefixes = rates(cluster, |top| &top.prefixes).into_iter();
-    let prefixes = prefixes.filter(|(_, own)| own.load() >= PREFIX_SHARE_MIN * rate.load());
-    let prefix = prefixes
-        .map(|(prefix, _)| prefix)
-        .max_by_key(|prefix| prefix.len());
+    let prefixes = rates(cluster, |top| &top.prefixes);
+    let busy = prefixes
+        .iter()
+        .filter(|(_, own)| own.load() >= PREFIX_SHARE_MIN * rate.load());
+    let prefix = busy.map(|(prefix, _)| *prefix).max_by_key(|prefix| prefix.len());
     let message = format!(
-        "the busiest client is {}, with {:.0} writes/s ({}/s) and {:.0} reads/s through {}{}",
+        "the busiest client is {}, with {:.0} writes/s ({}/s) and {:.0} reads/s ({}/s) through {}{}",
         String::from_utf8_lossy(client),
         rate.writes.ceil(),
         format_size(rate.written_bytes as i64),
         rate.reads.ceil(),
+        format_size(rate.read_bytes as i64),
         names(rate.members.iter().copied()),
         prefix.map_or_else(String::new, |prefix| format!(
             "; the busiest prefix is {}",
@@ -68,12 +78,14 @@ pub(super) fn busiest_client(cluster: &ClusterState<'_>) -> Option<Finding> {
             "overload",
             format!("{queued} writes are queued; {message}"),
         ),
-        _ if rate.write_load() >= 1.0 => Finding::new(Warning, "heavy_client", message),
-        _ => return Some(Finding::new(Note, "busiest_client", message)),
+        _ if rate.load() < 1.0 => return Some(Finding::new(Note, "busiest_client", message)),
+        _ if super::symptoms::are_clients_suffering(cluster) => {
+            Finding::new(Problem, "heavy_client", message)
+        }
+        _ => Finding::new(Warning, "heavy_client", message),
     };
-    // A shell would cut the argument at a zero byte, and the limit would then apply to other keys.
     Some(
-        match prefix.filter(|prefix| !prefix.contains(&0) && !prefix.starts_with(b"-")) {
+        match prefix.filter(|prefix| limits_only_the_flood(prefix, &prefixes, &rate)) {
             Some(prefix) => finding
                 .advise("if this load is not intended, stop the client, or limit the prefix")
                 .run(format!(
@@ -82,10 +94,32 @@ pub(super) fn busiest_client(cluster: &ClusterState<'_>) -> Option<Finding> {
                     (SUGGESTED_SHARE * rate.writes / rate.write_load()).max(1.0)
                 )),
             None => finding
-                .advise("if this load is not intended, stop the client; see what it writes")
+                .advise("if this load is not intended, stop the client; see what it requests")
                 .run("top"),
         },
     )
+}
+
+/// A rate applies to all writers of a prefix, and an API server is one client that writes for many.
+fn limits_only_the_flood(
+    prefix: &[u8],
+    prefixes: &BTreeMap<&[u8], RequestRates<'_>>,
+    client: &RequestRates<'_>,
+) -> bool {
+    let has_subdirectories = prefixes
+        .keys()
+        .any(|other| *other != prefix && other.starts_with(prefix));
+    let has_heartbeats = format!("{KUBERNETES_PREFIX}/").as_bytes().starts_with(prefix)
+        || prefix
+            .split(|byte| *byte == b'/')
+            .any(|name| HEARTBEAT_DIRECTORIES.contains(&name));
+    // A shell would cut the argument at a zero byte, and the limit would then apply to other keys.
+    let is_quotable = !prefix.contains(&0) && !prefix.starts_with(b"-");
+    prefixes[prefix].write_load() >= PREFIX_SHARE_MIN * client.load()
+        && prefixes[prefix].writes <= ROUNDING * client.writes
+        && is_quotable
+        && !has_subdirectories
+        && !has_heartbeats
 }
 
 pub(super) fn prefix_quota(cluster: &ClusterState<'_>) -> Option<Finding> {
@@ -149,6 +183,7 @@ fn rates<'a>(
             rates.writes += row.writes as f64 * scale;
             rates.written_bytes += row.written_bytes as f64 * scale;
             rates.reads += row.reads as f64 * scale;
+            rates.read_bytes += row.read_bytes as f64 * scale;
             rates.members.push(member);
         }
     }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::facts::{ClusterState, MemberState, Presence, error_cause, link_cause, names};
+use crate::facts::{
+    ClusterState, MemberState, Presence, cluster_id, error_cause, is_etcd, link_cause, names,
+};
 use crate::finding::Finding;
 use crate::finding::Severity::{Problem, Warning};
 use crate::metrics::samples;
@@ -11,8 +13,8 @@ use crate::thresholds::LAG_ENTRIES;
 use almadia_proto::almadia_v1::FailureCause;
 
 pub(super) fn different_clusters(cluster: &ClusterState<'_>) -> Option<Finding> {
-    let groups = differences(cluster, |member| {
-        Some(format!("{:x}", member.facts.status.as_ref()?.header?.cluster_id))
+    let groups = differences(cluster.running().chain(&cluster.foreign), |member| {
+        Some(format!("{:x}", cluster_id(member.facts)?))
     })?;
     Some(
         Finding::new(Problem, "different_clusters", format!("the members have different cluster IDs: {groups}"))
@@ -85,7 +87,7 @@ pub(super) fn down(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Opti
         return Some(
             finding
                 .advise("start the member, or else remove it")
-                .run(format!("member remove {:x}", listed.id)),
+                .run_with(cluster.tool(), format!("member remove {:x}", listed.id)),
         );
     }
     let link = cluster
@@ -126,10 +128,11 @@ pub(super) fn endpoint_unreachable(cluster: &ClusterState<'_>, member: &MemberSt
         Presence::Down if is_stray(cluster, member) => "is advertised by no member, and does not respond",
         _ => return None,
     };
+    let is_served = cluster.running().any(|other| other.facts.error.is_empty());
     Some(
         member
             .finding(
-                Warning,
+                if is_served { Warning } else { Problem },
                 "endpoint_unreachable",
                 format!("{state}: {}", member.facts.error),
             )
@@ -154,7 +157,10 @@ pub(super) fn lagging(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> O
 }
 
 pub(super) fn mixed_versions(cluster: &ClusterState<'_>) -> Option<Finding> {
-    let groups = differences(cluster, |member| {
+    let groups = differences(cluster.running(), |member| {
+        if is_etcd(member.facts) {
+            return Some(member.facts.status.as_ref()?.version.clone());
+        }
         let release = samples(member.facts, "almadia_build_info").next()?.label();
         Some(match member.metric("almadia_max_cluster_version") {
             Some(version) => format!("{release} (up to cluster version {version})"),
@@ -167,7 +173,10 @@ pub(super) fn mixed_versions(cluster: &ClusterState<'_>) -> Option<Finding> {
             "mixed_versions",
             format!("the members run different versions: {groups}"),
         )
-        .advise("finish the upgrade, and give all members the same --max-cluster-version"),
+        .advise(match cluster.is_etcd() {
+            true => "finish the upgrade",
+            false => "finish the upgrade, and give all members the same --max-cluster-version",
+        }),
     )
 }
 
@@ -187,21 +196,17 @@ pub(super) fn size_differs(cluster: &ClusterState<'_>) -> Option<Finding> {
     })
 }
 
-pub(super) fn not_inspected(cluster: &ClusterState<'_>) -> Option<Finding> {
-    let groups = group(cluster, |member| {
-        Some(member.facts.inspection_error.clone()).filter(|error| !error.is_empty())
-    });
-    let groups = Vec::from_iter(groups.map(|(reason, members)| format!("{members}: {reason}")));
-    let scope = if cluster.is_listed() {
-        ""
-    } else {
-        "only --endpoints were examined, and "
-    };
-    let message = format!(
-        "{scope}disks, links and DNS were not tested on {}",
-        groups.join("; on ")
-    );
-    (!groups.is_empty()).then(|| Finding::new(Warning, "not_inspected", message))
+pub(super) fn cannot_restart(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let error = member.restart_error().filter(|error| !error.is_empty())?;
+    Some(
+        member
+            .finding(
+                Problem,
+                "cannot_restart",
+                format!("could not return with the files now on its disk: {error}"),
+            )
+            .advise("repair the file, and keep the member running until then"),
+    )
 }
 
 /// Whether this is only an endpoint, such as a load balancer or a removed member.
@@ -210,22 +215,22 @@ fn is_stray(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> bool {
 }
 
 /// Lists the members by a property, unless they all agree.
-fn differences(
-    cluster: &ClusterState<'_>,
+fn differences<'a>(
+    members: impl Iterator<Item = &'a MemberState<'a>>,
     property: fn(&MemberState<'_>) -> Option<String>,
 ) -> Option<String> {
     let groups =
-        Vec::from_iter(group(cluster, property).map(|(value, members)| format!("{value} on {members}")));
+        Vec::from_iter(group(members, property).map(|(value, members)| format!("{value} on {members}")));
     (groups.len() > 1).then(|| groups.join("; "))
 }
 
-/// Returns each value of a property with the names of the running members that have it.
-fn group(
-    cluster: &ClusterState<'_>,
+/// Returns each value of a property with the names of the members that have it.
+pub(super) fn group<'a>(
+    members: impl Iterator<Item = &'a MemberState<'a>>,
     property: fn(&MemberState<'_>) -> Option<String>,
 ) -> impl Iterator<Item = (String, String)> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for member in cluster.running() {
+    for member in members {
         if let Some(value) = property(member) {
             groups.entry(value).or_default().push(member);
         }

@@ -2,10 +2,14 @@
 
 mod backups;
 mod clients;
+mod coverage;
+mod etcd;
+mod limits;
 mod members;
 mod network;
 mod quorum;
 mod storage;
+mod symptoms;
 mod witness;
 
 use crate::facts::{ClusterState, MemberState};
@@ -13,8 +17,11 @@ use crate::finding::Finding;
 
 pub(crate) enum Rule {
     Cluster(fn(&ClusterState<'_>) -> Option<Finding>),
+    Several(fn(&ClusterState<'_>) -> Vec<Finding>),
     /// Applied to each member.
     Member(fn(&ClusterState<'_>, &MemberState<'_>) -> Option<Finding>),
+    /// Applied to each member that runs etcd.
+    Etcd(fn(&ClusterState<'_>, &MemberState<'_>) -> Option<Finding>),
 }
 
 /// A rule comes before those that report its symptoms. `docs/operating/doctor.md` lists every kind of finding.
@@ -33,29 +40,41 @@ pub(crate) const RULES: &[Rule] = &[
     Rule::Member(storage::disk_full),
     Rule::Member(storage::memory),
     Rule::Cluster(storage::quota_reached),
+    Rule::Cluster(etcd::no_space),
     Rule::Member(storage::unhealthy),
     Rule::Cluster(storage::alarm),
     Rule::Member(members::down),
     Rule::Member(members::starting),
     Rule::Member(network::broken_links),
     Rule::Member(storage::slow_disk),
+    Rule::Etcd(etcd::slow_disk),
     Rule::Member(network::slow_links),
+    Rule::Etcd(etcd::slow_links),
     Rule::Cluster(quorum::no_leader),
     Rule::Member(network::clock_skew),
     Rule::Cluster(clients::busiest_client),
     Rule::Member(members::lagging),
+    Rule::Member(members::cannot_restart),
     Rule::Cluster(quorum::frequent_elections),
+    Rule::Cluster(etcd::frequent_elections),
     Rule::Cluster(witness::degraded),
     Rule::Cluster(witness::no_failover),
     Rule::Cluster(witness::summary),
     Rule::Cluster(quorum::tolerance),
     Rule::Cluster(clients::prefix_quota),
     Rule::Member(clients::slow_watcher),
-    Rule::Member(members::endpoint_unreachable),
+    Rule::Etcd(etcd::slow_watchers),
+    Rule::Cluster(etcd::no_compaction),
+    Rule::Cluster(etcd::fragmented),
+    Rule::Etcd(etcd::learner),
+    Rule::Member(limits::near),
     Rule::Cluster(members::mixed_versions),
     Rule::Cluster(members::size_differs),
     Rule::Cluster(backups::failing),
     Rule::Cluster(backups::age),
     Rule::Cluster(backups::undo_reach),
-    Rule::Cluster(members::not_inspected),
+    Rule::Member(symptoms::not_serving),
+    Rule::Several(symptoms::recent),
+    Rule::Member(members::endpoint_unreachable),
+    Rule::Cluster(coverage::not_inspected),
 ];

@@ -16,8 +16,15 @@ type LinkCheck = fn(&[&LinkTest]) -> Option<String>;
 
 pub(super) fn certificate_expiry(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
     let expiries = samples(member.facts, "almadia_certificate_expiry_timestamp_seconds");
-    let first = expiries.min_by(|one, other| one.value.total_cmp(&other.value))?;
-    let (purpose, seconds) = (first.label(), first.value - cluster.now_seconds());
+    let presented = member
+        .facts
+        .certificate_expiry_seconds
+        .map(|seconds| ("server", seconds as f64));
+    let expiries = expiries
+        .map(|expiry| (expiry.label(), expiry.value))
+        .chain(presented);
+    let (purpose, expiry) = expiries.min_by(|one, other| one.1.total_cmp(&other.1))?;
+    let seconds = expiry - cluster.now_seconds();
     let ms = (seconds.abs() * 1000.0) as u64;
     if seconds < 0.0 {
         let predicate = format!("has a {purpose} certificate that expired {}", ago(ms));
@@ -79,13 +86,12 @@ pub(super) fn broken_links(cluster: &ClusterState<'_>, member: &MemberState<'_>)
                 )
             })
         })?;
-    let advice = match is_tls {
-        true => "check the peer certificates and CAs at both ends",
-        false => {
-            "check that the peer ports are reachable in both directions: firewalls, routes and network policies"
-        }
-    };
-    Some(finding.advise(advice))
+    Some(match is_tls {
+        true => finding.advise("check the peer certificates and CAs at both ends. Restart no member before that").endangering_restart(),
+        false => finding.advise(
+            "check that the peer ports are reachable in both directions: firewalls, routes, network policies and the MTU",
+        ),
+    })
 }
 
 pub(super) fn slow_links(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {

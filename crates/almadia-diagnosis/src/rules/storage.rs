@@ -187,10 +187,9 @@ pub(super) fn alarm(cluster: &ClusterState<'_>) -> Option<Finding> {
             || samples(member.facts, "almadia_gate_closed").any(|gate| gate.value > 0.0)
     };
     let members = cluster.members().filter(|member| !is_automatic(member));
-    let alarms = members.flat_map(|member| samples(member.facts, "etcd_debugging_server_alarms"));
+    let alarms = members.flat_map(MemberState::alarms);
     let kind = alarms
-        .filter(|alarm| alarm.value > 0.0)
-        .map(|alarm| alarm.label())
+        .filter(|alarm| *alarm != "NOSPACE" || !cluster.is_etcd())
         .min()?;
     let finding = Finding::new(
         Problem,
@@ -203,7 +202,7 @@ pub(super) fn alarm(cluster: &ClusterState<'_>) -> Option<Finding> {
             .run("alarm disarm"),
         _ => finding
             .advise("stop the clients, save a snapshot from each member, and compare them")
-            .run("hashkv --cluster"),
+            .run_with(cluster.tool(), "endpoint hashkv --cluster"),
     })
 }
 

@@ -2,11 +2,14 @@
 //!
 //! A peer needs no permit: it has authorized its own caller, and holds all data anyway.
 
-use super::{RootPermit, ServiceContext};
+use super::{Caller, RootPermit, ServiceContext};
 use crate::backend::{ApiBackend, ClusterMember, EventKind};
+use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
+use almadia_diagnosis::internal::READ_TEST_MAX;
 use almadia_member::internal::{DialCause, dial_cause};
 use almadia_member::overview::MemberInspector;
+use almadia_pacing::internal::RECENT_WINDOW;
 use almadia_proto::message;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -89,6 +92,14 @@ impl<B: ApiBackend> ServiceContext<B> {
         join_all(responses).await
     }
 
+    /// Records an error that the router does not see, because the stream continues.
+    pub(crate) fn note_refused_watch(&self, caller: &Caller, error: ApiError) {
+        let reason = format!("Watch: {}", error.code_and_text().1);
+        self.metrics
+            .symptoms()
+            .note(pb::SymptomKind::Refused, reason, caller.address);
+    }
+
     async fn respond_to_query(&self, query: MemberQuery) -> Option<Bytes> {
         Some(match query {
             MemberQuery::Diagnosis => self.encoded_facts().await,
@@ -109,6 +120,9 @@ impl<B: ApiBackend> ServiceContext<B> {
             None => pb::MemberFacts::default(),
         };
         facts.activity = self.activity().await;
+        facts.symptoms = self.metrics.symptoms().read();
+        facts.symptom_window_ms = RECENT_WINDOW.as_millis() as u64;
+        facts.limits = self.limit_usage();
         facts.health = Some(self.backend.unguarded_health_response());
         facts.continuous_backups = (Arc::strong_count(&self.continuous_backups) - 1) as u32;
         facts.metrics = almadia_diagnosis::metric_samples(&crate::http::metrics::collect(self).into_text());
@@ -123,7 +137,8 @@ impl<B: ApiBackend> ServiceContext<B> {
         peers.retain(|peer| peer.id != status.member && (peer.votes || status.is_leader));
         let links = join_all(peers.iter().map(|peer| test_link(inspector, peer)));
         let witness = inspector.test_witness(WITNESS_TEST_MAX);
-        let (links, host, ()) = tokio::join!(links, inspector.host(peers.clone()), witness);
+        let (links, host, read, ()) =
+            tokio::join!(links, inspector.host(peers.clone()), self.test_read(), witness);
         let events = inspector.events().into_iter().map(|event| {
             message!(pb::MemberEvent {
                 age_ms: event.age_ms,
@@ -135,9 +150,32 @@ impl<B: ApiBackend> ServiceContext<B> {
         });
         message!(pb::MemberFacts {
             links,
+            read_test: Some(read),
             host: host.and_then(|host| pb::HostFacts::decode(host).ok()),
             events: events.collect(),
         })
+    }
+
+    async fn test_read(&self) -> pb::TestResult {
+        let error = match timeout(READ_TEST_MAX, self.backend.unchecked.read_barrier()).await {
+            Ok(Ok(())) => String::new(),
+            Ok(Err(error)) => ApiError::from(error).code_and_text().1.to_owned(),
+            Err(_) => format!("no response within {READ_TEST_MAX:?}"),
+        };
+        message!(pb::TestResult { error })
+    }
+
+    #[rustfmt::skip] // One limit a line.
+    fn limit_usage(&self) -> Vec<pb::LimitUsage> {
+        let (limits, gauges, (requests, busiest)) = (&self.config.limits, &self.metrics.bounds, self.connections.requests());
+        let usage = |name: &str, used, max: usize| message!(pb::LimitUsage { name: name.to_owned(), used, max: max as u64 });
+        vec![
+            usage("--max-client-connections", gauges.connections.get(), limits.connections_max),
+            usage("--max-concurrent-streams", busiest as u64, limits.streams_max as usize),
+            usage("--max-leases", self.backend.unchecked.view().leases().len() as u64, limits.leases_max),
+            usage("--max-watches", gauges.watches.get(), limits.watches_max),
+            usage("requests in flight", requests as u64, limits.requests_max),
+        ]
     }
 
     async fn activity(&self) -> Option<pb::TopResponse> {

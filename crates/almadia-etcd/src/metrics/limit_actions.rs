@@ -2,6 +2,8 @@
 //!
 //! `docs/reference/connection-limits.md` describes every limit.
 
+use super::symptoms::RecentSymptoms;
+use crate::proto::almadia_v1::SymptomKind;
 use almadia_metrics::{Counter, Family, metrics};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -50,6 +52,22 @@ limits! {
     Protocol => "protocol", "close", None;
 }
 
+impl Limit {
+    /// The other limits act on dead clients and port scanners, or end a request with an error that is recorded anyway.
+    fn symptom(self) -> Option<SymptomKind> {
+        match self {
+            Self::ConnectionRefused => Some(SymptomKind::ConnectionRefused),
+            Self::Cancellations
+            | Self::UnreadResponse
+            | Self::UnreadConnection
+            | Self::StreamsReached
+            | Self::StreamRefused
+            | Self::TotalStreams => Some(SymptomKind::Refused),
+            _ => None,
+        }
+    }
+}
+
 metrics! {
     #[derive(Clone, Debug)]
     struct ActionMetrics {
@@ -63,6 +81,7 @@ metrics! {
 pub(crate) struct LimitActions {
     metrics: ActionMetrics,
     by_limit: Arc<[(Counter, Mutex<LoggedHosts>)]>,
+    pub(super) symptoms: RecentSymptoms,
 }
 
 #[derive(Debug, Default)]
@@ -77,6 +96,7 @@ impl Default for LimitActions {
         Self {
             by_limit: counters.map(|counter| (counter, Mutex::default())).collect(),
             metrics,
+            symptoms: RecentSymptoms::default(),
         }
     }
 }
@@ -90,7 +110,15 @@ impl LimitActions {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .insert(client.map(|client| client.ip()), Instant::now());
-        let ((limit, action, flag), client) = (LIMITS[which as usize], client.map(tracing::field::display));
+        let (limit, action, flag) = LIMITS[which as usize];
+        if let Some(kind) = which.symptom() {
+            self.symptoms.note(
+                kind,
+                format!("reached the limit {}", flag.unwrap_or(limit)),
+                client,
+            );
+        }
+        let client = client.map(tracing::field::display);
         match which {
             _ if !is_due => tracing::debug!(client, limit, action, flag, "client reached a limit"),
             // No request is lost, and the client connects again.

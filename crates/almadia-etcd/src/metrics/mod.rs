@@ -11,6 +11,7 @@ mod limit_actions;
 mod probes;
 mod requests;
 mod slow;
+pub(crate) mod symptoms;
 mod versions;
 
 pub(crate) use bounds::LimitMetrics;
@@ -55,6 +56,10 @@ metrics! {
 }
 
 impl Metrics {
+    pub(crate) fn symptoms(&self) -> &symptoms::RecentSymptoms {
+        &self.limit_actions.symptoms
+    }
+
     /// Counts the start of a call. Unknown paths are ignored, because clients could otherwise create unbounded labels.
     pub(crate) fn begin(&self, path: &str) -> Option<&MethodMetrics> {
         let method = self.calls.find(path)?;

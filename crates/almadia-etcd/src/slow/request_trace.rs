@@ -18,7 +18,7 @@ tokio::task_local! {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RequestTrace {
     /// The request's first key.
-    pub(super) key: Bytes,
+    pub(crate) key: Bytes,
     /// The log index of the request's command.
     pub(super) index: Option<LogIndex>,
     /// Start and end of the wait for the read barrier.
@@ -28,7 +28,7 @@ pub(crate) struct RequestTrace {
     /// Time spent in phases that the log's timestamps do not cover.
     pub(super) spent: LocalDurations,
     /// Time spent in bcrypt, which is slow by design. Excludes time spent queueing.
-    pub(super) hashing: Duration,
+    pub(crate) hashing: Duration,
     /// Whether the request waits by design, for a lock or for space, and so never counts as slow.
     pub(crate) waits: bool,
 }

@@ -1,9 +1,12 @@
-//! Tests the disk and name resolution of this machine for `almadia doctor`.
+//! Tests the disk, the files and the name resolution of this machine for `almadia doctor`.
 
-use almadia_etcd::proto::almadia_v1::{HostFacts, LookupFailure};
+use super::{Flags, log, restart_test};
+use almadia_etcd::internal::symptom;
+use almadia_etcd::proto::almadia_v1::{HostFacts, LookupFailure, SymptomKind, TestResult};
 use almadia_member::ClusterMember;
 use almadia_member::overview::HostInspector;
 use almadia_net::url::ClientUrl;
+use almadia_server::internal::FailedHandshakes;
 use almadia_server::peers::{RESOLVE_MAX, Resolve, SystemResolver};
 use futures_util::future::join_all;
 use prost::Message;
@@ -18,60 +21,99 @@ use tokio::time::timeout;
 const SYNC_COUNT: usize = 3;
 
 /// Time after which a test is reported as far as it has come.
-const SYNC_WAIT_MAX: Duration = Duration::from_secs(2);
+const TEST_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// When a test began, and its fastest sync so far. The channel closes when the test ends.
-type SyncTest = (Instant, watch::Receiver<Option<Duration>>);
-
-struct HostInspection {
+pub(super) struct HostInspection {
+    flags: Flags,
     data_dir: PathBuf,
     settings: Vec<String>,
-    /// Callers share a running test, so that a hung disk blocks only one thread.
-    last_test: Mutex<Option<SyncTest>>,
+    sync_test: BlockingTest<Duration>,
+    restart_test: BlockingTest<Result<(), String>>,
 }
 
-pub(super) fn inspector(data_dir: PathBuf, settings: Vec<String>) -> HostInspector {
-    let host = Arc::new(HostInspection {
-        data_dir,
-        settings,
-        last_test: Mutex::default(),
-    });
-    Box::new(move |peers| {
-        let host = host.clone();
-        Box::pin(async move { Some(host.inspect(&peers).await.encode_to_vec().into()) })
-    })
-}
+/// When the last run began, and its result so far. The channel closes when the run ends. Callers share a run, so that a
+/// hung disk blocks only one thread.
+struct BlockingTest<T>(Mutex<Option<(Instant, watch::Receiver<Option<T>>)>>);
 
 impl HostInspection {
+    pub(super) fn new(flags: Flags, data_dir: PathBuf, settings: Vec<String>) -> Self {
+        Self {
+            flags,
+            data_dir,
+            settings,
+            sync_test: BlockingTest(Mutex::default()),
+            restart_test: BlockingTest(Mutex::default()),
+        }
+    }
+
+    pub(super) fn inspector(self, handshakes: FailedHandshakes) -> HostInspector {
+        let (host, warnings) = (Arc::new(self), log::record_warnings());
+        Box::new(move |peers| {
+            let (host, handshakes) = (host.clone(), handshakes.clone());
+            Box::pin(async move {
+                let (mut facts, now) = (host.inspect(&peers).await, Instant::now().into());
+                for ((reason, client), recent) in handshakes.read(now) {
+                    facts
+                        .symptoms
+                        .push(symptom(SymptomKind::HandshakeFailed, reason, client, recent));
+                }
+                for (text, recent) in warnings.read(now) {
+                    facts
+                        .symptoms
+                        .push(symptom(SymptomKind::Logged, text, None, recent));
+                }
+                Some(facts.encode_to_vec().into())
+            })
+        })
+    }
+
     async fn inspect(&self, peers: &[ClusterMember]) -> HostFacts {
-        let (began, mut test) = self.sync_test();
-        let ended = timeout(SYNC_WAIT_MAX, async { while test.changed().await.is_ok() {} });
+        let (data_dir, flags) = (self.data_dir.clone(), self.flags.clone());
         let lookups = peers
             .iter()
             .flat_map(|peer| peer.info.peer_urls.iter().map(|url| look_up(peer.id.get(), url)));
         let lookups = join_all(lookups);
-        let (ended, failures) = tokio::join!(ended, lookups);
-        let fastest = *test.borrow();
+        let ((fastest, pending_for), (restart, _), failures) = tokio::join!(
+            // A test that fails, as on a full disk, has no result.
+            self.sync_test
+                .run(move |result| drop(test_syncs(&data_dir, &result))),
+            self.restart_test
+                .run(move |result| drop(result.send(restart_test::run(&flags)))),
+            lookups
+        );
         let mut facts = HostFacts::default();
-        facts.is_sync_pending = ended.is_err() && fastest.is_none();
-        facts.sync_ms = fastest
-            .or(ended.err().map(|_| began.elapsed()))
-            .map(|time| time.as_millis() as u64);
+        facts.is_sync_pending = pending_for.is_some() && fastest.is_none();
+        facts.sync_ms = fastest.or(pending_for).map(|time| time.as_millis() as u64);
+        if let Some(outcome) = restart {
+            facts.restart_test.insert(TestResult::default()).error = outcome.err().unwrap_or_default();
+        }
         facts.lookup_failures = failures.into_iter().flatten().collect();
         facts.settings.clone_from(&self.settings);
         facts
     }
+}
 
-    fn sync_test(&self) -> SyncTest {
-        let mut last = self.last_test.lock().expect("no panic while it is held");
-        if let Some(running) = last.as_ref().filter(|(_, test)| test.has_changed().is_ok()) {
-            return running.clone();
-        }
-        let ((tx, rx), data_dir) = (watch::channel(None), self.data_dir.clone());
-        // A runtime would wait for a hung task at shutdown. A test that fails, as on a full disk, has no result.
-        let thread = std::thread::Builder::new().name("sync-test".to_owned());
-        let _ = thread.spawn(move || test_syncs(&data_dir, &tx));
-        last.insert((Instant::now(), rx)).clone()
+impl<T: Clone + Send + Sync + 'static> BlockingTest<T> {
+    /// Returns the result so far, and the age of a run that has not ended in time.
+    async fn run(
+        &self,
+        test: impl FnOnce(watch::Sender<Option<T>>) + Send + 'static,
+    ) -> (Option<T>, Option<Duration>) {
+        let (began, mut result) = {
+            let mut last = self.0.lock().expect("no panic while it is held");
+            last.take_if(|(_, result)| result.has_changed().is_err());
+            let running = last.get_or_insert_with(|| {
+                let (tx, rx) = watch::channel(None);
+                // A runtime would wait for a hung task at shutdown.
+                let _ = std::thread::Builder::new()
+                    .name("host-test".to_owned())
+                    .spawn(|| test(tx));
+                (Instant::now(), rx)
+            });
+            running.clone()
+        };
+        let ended = timeout(TEST_WAIT_MAX, async { while result.changed().await.is_ok() {} }).await;
+        (result.borrow().clone(), ended.err().map(|_| began.elapsed()))
     }
 }
 

@@ -5,12 +5,16 @@
 
 mod json;
 mod log_writer;
+mod recent_warnings;
 mod shutdown_filter;
+
+pub(super) use recent_warnings::record_warnings;
 
 use super::config::Settings;
 use super::values::RawSettings;
 use super::{ConfigError, called_as_etcd};
 use log_writer::{LogFile, LogWriter};
+use recent_warnings::WarningRecorder;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -181,6 +185,7 @@ fn install(format: LogFormat, filter: Targets, is_terminal: bool, log_writers: &
             builder
                 .with_ansi(is_terminal)
                 .finish()
+                .with(WarningRecorder)
                 .with(filter)
                 .with(&SHUTDOWN_FILTER)
                 .init();
@@ -188,10 +193,17 @@ fn install(format: LogFormat, filter: Targets, is_terminal: bool, log_writers: &
         LogFormat::Json => builder
             .event_format(json::JsonFormatter)
             .finish()
+            .with(WarningRecorder)
             .with(filter)
             .with(&SHUTDOWN_FILTER)
             .init(),
-        LogFormat::JsonNested => builder.json().finish().with(filter).with(&SHUTDOWN_FILTER).init(),
+        LogFormat::JsonNested => builder
+            .json()
+            .finish()
+            .with(WarningRecorder)
+            .with(filter)
+            .with(&SHUTDOWN_FILTER)
+            .init(),
     }
 }
 

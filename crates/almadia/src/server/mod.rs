@@ -26,6 +26,7 @@ mod redaction;
 #[cfg(test)]
 mod reference;
 mod released;
+mod restart_test;
 mod root_password;
 mod run;
 mod suggestion;
@@ -68,11 +69,7 @@ impl ConfigError {
 /// kept out of the settings, which may be printed.
 fn load_for_start(flags: &Flags) -> Result<(config::Settings, Option<RootPasswordSetting>), ConfigError> {
     let mut values = RawSettings::gather(&flags.given, &environment(), |path| std::fs::read(path))?;
-    values.host = host::own_address(|path| std::fs::read_to_string(path).ok());
-    let mut settings = config::Settings::from_values(&values)?;
-    config::read_keys(&settings.auth_token, &mut settings.edge, |path| {
-        std::fs::read(path)
-    })?;
+    let mut settings = load_settings(&mut values)?;
     variables::check_encoding(&mut settings.warnings)?;
     let bcrypt_cost = settings.edge.auth.bcrypt_cost;
     let password = RootPasswordSetting::load(&values, &environment(), bcrypt_cost, &mut settings.warnings)?;
@@ -82,6 +79,16 @@ fn load_for_start(flags: &Flags) -> Result<(config::Settings, Option<RootPasswor
             .with_witness(config.open().map_err(witness::invalid)?);
     }
     Ok((settings, password))
+}
+
+/// Validates the values, and reads the keys of the tokens.
+fn load_settings(values: &mut RawSettings) -> Result<config::Settings, ConfigError> {
+    values.host = host::own_address(|path| std::fs::read_to_string(path).ok());
+    let mut settings = config::Settings::from_values(values)?;
+    config::read_keys(&settings.auth_token, &mut settings.edge, |path| {
+        std::fs::read(path)
+    })?;
+    Ok(settings)
 }
 
 /// Returns a handle to a Kubernetes object in this pod's namespace.

@@ -8,7 +8,7 @@ use almadia_member::Member;
 
 const FLAG: &str = "--root-password-file";
 const FLAG_VARIABLE: &str = "ALMADIA_ROOT_PASSWORD_FILE";
-const FILE_VARIABLE: &str = "ETCD_ROOT_PASSWORD_FILE";
+pub(super) const FILE_VARIABLE: &str = "ETCD_ROOT_PASSWORD_FILE";
 
 /// The password variables, in the precedence order of Bitnami's image. They are kept out of the settings table, whose
 /// values may be printed.

@@ -7,6 +7,7 @@ use super::config::Settings;
 use super::data_dir;
 use super::distributed_tracing::DistributedTracing;
 use super::faults::{ProcessFaultInjector, tell_of_cuts};
+use super::host_inspection::HostInspection;
 use super::log;
 use super::metrics::ProcessMetrics;
 use super::root_password::RootPasswordSetting;
@@ -16,8 +17,8 @@ use almadia_etcd::quota_preset;
 use almadia_etcd::spans::Tracer;
 use almadia_etcd::{CertificateName, Connection, Limits, ReadError, ServedProtocols};
 use almadia_member::Member;
-use almadia_member::overview::HostInspector;
 use almadia_server::clients::{ClientListener, ListenerKind};
+use almadia_server::internal::failed_handshakes;
 use almadia_server::{MemberHandles, StartupHandles};
 use std::convert::Infallible;
 use std::error::Error;
@@ -58,7 +59,7 @@ pub fn run(flags: &Flags) -> ExitCode {
     if let Err(error) = prepare(&mut settings) {
         return complain(&*error, ExitCode::FAILURE);
     }
-    let host = super::host_inspection::inspector(settings.server.data_dir, settings.redacted);
+    let host = HostInspection::new(flags.clone(), settings.server.data_dir, settings.redacted);
     let (mut edge, initial_quotas) = (settings.edge, settings.initial_quotas);
     fit_to_files(&mut edge.limits);
     let distributed_tracing = DistributedTracing::start(settings.tracing);
@@ -103,7 +104,7 @@ async fn serve(
     root: Option<RootPasswordSetting>,
     initial_quotas: Option<Vec<Quota>>,
     tracer: Option<Arc<dyn Tracer>>,
-    host: HostInspector,
+    host: HostInspection,
 ) {
     let StartupHandles {
         clients,
@@ -114,13 +115,13 @@ async fn serve(
     let (addresses, others) = (addresses(&clients), others(&clients) + &console(&clients, &edge));
     let (mut config, stopping) = (edge.clone(), stop.clone());
     config.sources.0.push(clients.metrics());
-    let progress = state.clone();
+    let (progress, handshakes) = (state.clone(), failed_handshakes(&clients));
     let member = async move {
         let Ok(MemberHandles { member, who, metrics }) = started.await else {
             // The start has failed, and the process ends.
             return std::future::pending().await;
         };
-        member.inspector().set_host_inspector(host);
+        member.inspector().set_host_inspector(host.inspector(handshakes));
         if let Some(root) = root {
             progress.waits_for(root.waits_for());
             root.enforce(&member).await;

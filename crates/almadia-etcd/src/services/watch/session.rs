@@ -304,13 +304,15 @@ impl<B: ApiBackend> WatchSession<B> {
     /// Acquires a slot for a new watch.
     fn place(&self, permit: &Permit) -> Result<Slot, ApiError> {
         let slots = &self.shared.watch_slots;
-        if self.by_id.len() >= self.shared.config.limits.stream_watches_max {
+        let slot = if self.by_id.len() >= self.shared.config.limits.stream_watches_max {
             slots.refuse();
-            return Err(ApiError::TooManyStreamWatches);
-        }
-        slots
-            .take(self.shared.tenant(permit.actor()))
-            .ok_or(ApiError::TooManyWatches)
+            Err(ApiError::TooManyStreamWatches)
+        } else {
+            slots
+                .take(self.shared.tenant(permit.actor()))
+                .ok_or(ApiError::TooManyWatches)
+        };
+        slot.inspect_err(|error| self.shared.note_refused_watch(&self.caller, *error))
     }
 
     /// Returns the next unused watch ID. Cancelled IDs are not reused.

@@ -1,0 +1,94 @@
+//! Observes a member from outside, if it has not tested itself. It only reads.
+
+use std::time::Duration;
+
+use almadia_diagnosis::internal::{READ_TEST_KEY, READ_TEST_MAX, add_second_scrape};
+use almadia_diagnosis::{is_running, metric_samples};
+use almadia_net::tls::certificate::CertificateInfo;
+use almadia_proto::almadia_v1::{MemberFacts, TestResult};
+use almadia_proto::etcdserverpb::RangeRequest;
+use almadia_proto::etcdserverpb::kv_client::KvClient;
+use almadia_proto::internal::ServerError;
+use almadia_proto::message;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tonic::Code;
+
+use super::collect::{RESPONSE_BYTES_MAX, until};
+use crate::error_class::without_origin;
+use crate::global::Address;
+use crate::login::Connection;
+use crate::startup_probe;
+
+/// The time between two scrapes, unless the timeout is too short for it.
+const SCRAPE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// When the metrics were read, and their samples.
+pub(super) type Scrape = (Instant, Vec<String>);
+
+pub(super) async fn scrape(address: &Address, deadline: Instant) -> Option<Scrape> {
+    let response = timeout_at(
+        deadline,
+        startup_probe::get(address, "/metrics", RESPONSE_BYTES_MAX as u64),
+    )
+    .await
+    .ok()??;
+    let (_, text) = response.split_once("\r\n\r\n")?;
+    text.contains("# TYPE etcd_")
+        .then(|| (Instant::now(), metric_samples(text)))
+}
+
+/// Adds the metrics, what a second scrape reveals, and the expiry of the certificate.
+pub(super) async fn complete(
+    facts: &mut MemberFacts,
+    address: &Address,
+    first: Option<Scrape>,
+    deadline: Instant,
+) {
+    if let Some((began, metrics)) = first {
+        facts.metrics = metrics;
+        if !is_running(facts) {
+            return;
+        }
+        sleep_until(began + SCRAPE_INTERVAL.min((deadline - began) / 2)).await;
+        if let Some((ended, metrics)) = scrape(address, deadline).await {
+            add_second_scrape(facts, metrics, ended - began);
+        }
+    }
+    if address.is_tls && facts.status.is_some() && facts.health.is_none() {
+        facts.certificate_expiry_seconds = timeout_at(deadline, certificate_expiry(address))
+            .await
+            .ok()
+            .flatten();
+    }
+}
+
+/// Returns `None` if the member rejects the read without trying it, for lack of a login.
+pub(super) async fn test_read(connection: Connection, deadline: Instant) -> Option<TestResult> {
+    let request = RangeRequest {
+        key: READ_TEST_KEY.into(),
+        count_only: true,
+        ..RangeRequest::default()
+    };
+    let deadline = deadline.min(Instant::now() + READ_TEST_MAX);
+    let error = match until(deadline, KvClient::new(connection).range(request)).await {
+        Ok(_) => String::new(),
+        // The permissions are checked after the member has caught up.
+        Err(status) if status.code() == Code::PermissionDenied => String::new(),
+        Err(status) if ServerError::LoginRequired.matches(status.message()) => return None,
+        Err(status) if crate::login::is_outdated(status.message()) => return None,
+        Err(status) => without_origin(status.message()).to_owned(),
+    };
+    Some(message!(TestResult { error }))
+}
+
+async fn certificate_expiry(address: &Address) -> Option<i64> {
+    let stream = TcpStream::connect(&address.authority).await.ok()?;
+    let connector = address.security.connector().ok()?;
+    let stream = connector.connect(address.host(), stream, &[b"h2"]).await.ok()?;
+    Some(
+        CertificateInfo::read(stream.get_ref().1.peer_certificates()?.first()?)
+            .ok()?
+            .not_after,
+    )
+}

@@ -1,0 +1,239 @@
+//! Reports the incidents of etcd 3.5 to 3.7 from its status and metrics.
+//!
+//! The rules on members, links, alarms, limits and symptoms apply to etcd too.
+
+use almadia_metrics::format_size;
+
+use crate::facts::{ClusterState, ETCDCTL, MemberState};
+use crate::finding::Finding;
+use crate::finding::Severity::{Problem, Warning};
+use crate::text::duration;
+use crate::thresholds::{
+    ELECTION_COUNT, ELECTION_WINDOW_MINUTES, LIMIT_SHARE, SLOW_ROUND_TRIP_MS, SLOW_SYNC_MS,
+};
+
+/// It handles one member at a time. The default timeout is too short for a large file.
+const DEFRAGMENT: &str = "defrag --cluster --command-timeout=10m";
+
+/// Less free space in the file is not worth a defragmentation, unless it is a quarter of the quota.
+const FRAGMENTED_BYTES: f64 = 100.0 * 1024.0 * 1024.0;
+
+/// A history this long needs compaction, unless there was one within [`COMPACTION_AGE_SECONDS`].
+const HISTORY_REVISIONS: f64 = 100_000.0;
+const COMPACTION_AGE_SECONDS: f64 = 86_400.0;
+
+/// A disk has been slow if this share of all syncs was, and at least [`SLOW_SYNCS_MIN`] of them.
+const SLOW_SYNC_SHARE: f64 = 0.01;
+const SLOW_SYNCS_MIN: f64 = 3.0;
+
+/// The sizes of a member's database in bytes. The quota applies to the whole file.
+pub(super) struct DatabaseSize {
+    pub(super) file: f64,
+    in_use: f64,
+    pub(super) quota: Option<f64>,
+}
+
+impl DatabaseSize {
+    pub(super) fn of(member: &MemberState<'_>) -> Option<Self> {
+        let status = member.facts.status.as_ref();
+        let read = |name, field: Option<i64>| member.metric(name).or(field.map(|bytes| bytes as f64));
+        let quota = read(
+            "etcd_server_quota_backend_bytes",
+            status.map(|status| status.db_size_quota),
+        );
+        Some(Self {
+            file: read(
+                "etcd_mvcc_db_total_size_in_bytes",
+                status.map(|status| status.db_size),
+            )?,
+            in_use: read(
+                "etcd_mvcc_db_total_size_in_use_in_bytes",
+                status.map(|status| status.db_size_in_use),
+            )?,
+            quota: quota.filter(|bytes| *bytes > 0.0),
+        })
+    }
+
+    fn describe(&self) -> String {
+        let [file, in_use] = [self.file, self.in_use].map(|bytes| format_size(bytes as i64));
+        let quota = self
+            .quota
+            .map(|bytes| format!(", quota {}", format_size(bytes as i64)));
+        format!("file {file}, in use {in_use}{}", quota.unwrap_or_default())
+    }
+}
+
+pub(super) fn no_space(cluster: &ClusterState<'_>) -> Option<Finding> {
+    cluster
+        .etcd_members()
+        .flat_map(MemberState::alarms)
+        .find(|alarm| *alarm == "NOSPACE")?;
+    let (member, size) = largest(cluster)?;
+    let message = format!(
+        "the alarm NOSPACE is active, so puts are rejected: {} on {}",
+        size.describe(),
+        member.name
+    );
+    let finding = Finding::new(Problem, "quota_reached", message);
+    let is_large = size.in_use > LIMIT_SHARE * size.quota.unwrap_or(size.file);
+    let finding = match revision(member).filter(|revision| is_large && Some(*revision) > compacted(member)) {
+        Some(revision) => finding
+            .advise("compact, which discards the history, so save a snapshot first if you need it. If that frees too little, \
+                     delete keys or raise --quota-backend-bytes. Each member pauses while it is defragmented")
+            .run_with(ETCDCTL, format!("compact {revision} --physical --command-timeout=10m")),
+        None if is_large => return Some(finding.advise("delete keys or raise --quota-backend-bytes, and then run doctor again")),
+        None => finding.advise("release the free space, and clear the alarm. Each member pauses while it is defragmented"),
+    };
+    Some(
+        finding
+            .run_with(ETCDCTL, DEFRAGMENT)
+            .run_with(ETCDCTL, "alarm disarm"),
+    )
+}
+
+pub(super) fn fragmented(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let (member, size) = largest(cluster).filter(|_| no_space(cluster).is_none())?;
+    let free_min = size
+        .quota
+        .map_or(FRAGMENTED_BYTES, |quota| FRAGMENTED_BYTES.min(quota / 4.0));
+    (size.file - size.in_use > size.in_use.max(free_min)).then(|| {
+        let finding = member
+            .finding(Warning, "fragmented", format!("has a database that is mostly free space: {}", size.describe()))
+            .advise("defragment at a quiet time, and while all members are healthy, because each one pauses meanwhile");
+        match crate::facts::has_served(cluster.facts) {
+            true => finding.run_with(ETCDCTL, DEFRAGMENT),
+            false => finding,
+        }
+    })
+}
+
+pub(super) fn no_compaction(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let (member, _) = largest(cluster)?;
+    let (compacted, last) = (
+        compacted(member)?,
+        member.metric("etcd_debugging_mvcc_db_compaction_last")?,
+    );
+    let (history, age) = (
+        revision(member)? - compacted,
+        uptime(cluster, member)?.min(cluster.now_seconds() - last),
+    );
+    (history >= HISTORY_REVISIONS && (compacted == 0.0 || age > COMPACTION_AGE_SECONDS)).then(|| {
+        Finding::new(Warning, "no_compaction", format!("the history has {history} revisions, and is not being compacted"))
+            .advise("set --auto-compaction-retention on all members, or check the API server's --etcd-compaction-interval")
+    })
+}
+
+/// etcd syncs only for writes, so an idle member has just the histograms since its start.
+pub(super) fn slow_disk(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let since_start = |histogram: &str, seconds: f64, what: &str| {
+        let count = member.metric(&format!("{histogram}_count"))?;
+        let slow = count - member.metric(&format!("{histogram}_bucket{{le=\"{seconds}\"}}"))?;
+        let predicate = format!(
+            "has had a slow disk: {slow} of {count} {what} since its start took more than {seconds} s"
+        );
+        (slow >= SLOW_SYNCS_MIN.max(SLOW_SYNC_SHARE * count))
+            .then(|| member.finding(Warning, "slow_disk", predicate))
+    };
+    let finding = match member.facts.observed_sync_ms {
+        Some(ms) if ms > SLOW_SYNC_MS => {
+            member.fault("slow_disk", format!("has a slow disk: a WAL sync takes {ms} ms"))
+        }
+        _ => since_start("etcd_disk_wal_fsync_duration_seconds", 0.128, "WAL syncs")
+            .or_else(|| since_start("etcd_disk_backend_commit_duration_seconds", 0.256, "commits"))?,
+    };
+    Some(finding.advise("look for other writers, an IOPS limit or a failing device (iostat -x, dmesg)"))
+}
+
+/// etcd probes its peers too rarely for two scrapes to differ.
+pub(super) fn slow_links(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let slow = Vec::from_iter(cluster.running().filter_map(|peer| {
+        let part = |part| {
+            member.metric(&format!(
+                "etcd_network_peer_round_trip_time_seconds{part}{{To=\"{:x}\"}}",
+                peer.id
+            ))
+        };
+        let ms = (part("_sum")? / part("_count")? * 1000.0) as u64;
+        (ms > SLOW_ROUND_TRIP_MS).then(|| format!("{ms} ms to {}", peer.name))
+    }));
+    (!slow.is_empty()).then(|| {
+        member
+            .finding(Warning, "slow_link", format!("has had slow round trips since its start, on average {}", slow.join(", ")))
+            .advise("check the network and the CPU load at both ends, unless the members are this far apart by design")
+    })
+}
+
+/// etcd does not say when the changes were, so an average of one an hour is already a warning.
+pub(super) fn frequent_elections(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let findings = cluster.etcd_members().filter_map(|member| {
+        // The first leader that a member learns of is no change.
+        let (count, seconds) = (
+            member.metric("etcd_server_leader_changes_seen_total")? - 1.0,
+            uptime(cluster, member)?,
+        );
+        let per_window = count / seconds * 60.0 * ELECTION_WINDOW_MINUTES as f64;
+        let severity = if per_window >= ELECTION_COUNT as f64 {
+            Problem
+        } else {
+            Warning
+        };
+        let message = format!(
+            "the leader has changed {count} times in {}",
+            duration((seconds * 1000.0) as u64)
+        );
+        (count >= (seconds / 3600.0).max(ELECTION_COUNT as f64))
+            .then(|| Finding::new(severity, "frequent_elections", message))
+    });
+    Some(findings.min_by_key(|finding| finding.severity)?.advise(
+        "unless you restarted members or moved the leader, look for slow disks, CPU throttling and packet loss",
+    ))
+}
+
+pub(super) fn slow_watchers(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    let count = member.metric("etcd_debugging_mvcc_slow_watcher_total")?;
+    (count > 0.0).then(|| {
+        member
+            .finding(
+                Warning,
+                "slow_watcher",
+                format!("has watchers that have not caught up: {count}"),
+            )
+            .advise("if this lasts, fix the client that does not read its events")
+    })
+}
+
+pub(super) fn learner(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    member.facts.member.as_ref()?.is_learner.then(|| {
+        member
+            .finding(
+                Warning,
+                "learner",
+                "is a learner, so it does not vote, and rejects most requests",
+            )
+            .advise(format!(
+                "if it is meant to vote, run 'etcdctl member promote {:x}'",
+                member.id
+            ))
+    })
+}
+
+fn largest<'a>(cluster: &'a ClusterState<'a>) -> Option<(&'a MemberState<'a>, DatabaseSize)> {
+    let sizes = cluster
+        .etcd_members()
+        .filter_map(|member| Some((member, DatabaseSize::of(member)?)));
+    sizes.max_by(|(_, one), (_, other)| one.file.total_cmp(&other.file))
+}
+
+fn revision(member: &MemberState<'_>) -> Option<f64> {
+    let metric = member.metric("etcd_debugging_mvcc_current_revision");
+    metric.or_else(|| Some(member.facts.status.as_ref()?.header?.revision as f64))
+}
+
+/// The metric is -1 before the first compaction.
+fn compacted(member: &MemberState<'_>) -> Option<f64> {
+    Some(member.metric("etcd_debugging_mvcc_compact_revision")?.max(0.0))
+}
+
+fn uptime(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<f64> {
+    Some(cluster.now_seconds() - member.metric("process_start_time_seconds")?)
+}

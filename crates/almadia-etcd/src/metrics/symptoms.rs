@@ -1,0 +1,164 @@
+//! Records the requests that have recently failed or been slow, by reason and client.
+//!
+//! Unlike a metric, the table forgets, so it can have clients as labels. A fast, successful request never locks it.
+
+use super::MethodMetrics;
+use crate::proto::almadia_v1::{FailureCause, Symptom, SymptomKind};
+use crate::slow::request_trace::RequestTrace;
+use almadia_diagnosis::internal::{READ_TEST_KEY, SLOW_REQUEST, is_application_method};
+use almadia_pacing::internal::{RecentCount, RecentCounts};
+use almadia_proto::internal::{ServerError, failure_cause};
+use almadia_proto::message;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use tonic::codegen::http::HeaderMap;
+use tonic::{Code, Status};
+
+/// A client that cancels a request after this time has probably timed out.
+const ABANDONED_AFTER: Duration = Duration::from_millis(500);
+
+/// The recent symptoms of the API layer. Clones share state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecentSymptoms(Arc<RecentCounts<(SymptomKind, String, Option<IpAddr>)>>);
+
+/// A request without a response. If it is dropped, its client has given up.
+pub(crate) struct ObservedRequest<'a> {
+    pub(crate) symptoms: &'a RecentSymptoms,
+    /// `None` for an unknown method, and after the response.
+    pub(crate) method: Option<&'a MethodMetrics>,
+    pub(crate) client: Option<SocketAddr>,
+    pub(crate) begun: Instant,
+}
+
+/// Converts a row of a table of recent events.
+pub fn symptom(kind: SymptomKind, reason: String, client: Option<IpAddr>, recent: RecentCount) -> Symptom {
+    message!(Symptom {
+        kind: kind.into(),
+        reason,
+        client: client.map_or_else(String::new, |client| client.to_canonical().to_string()),
+        count: recent.count,
+        seconds_count: recent.seconds_count,
+        age_ms: recent.age.as_millis() as u64,
+    })
+}
+
+impl RecentSymptoms {
+    pub(crate) fn note(&self, kind: SymptomKind, reason: String, client: Option<SocketAddr>) {
+        self.0
+            .note((kind, reason, client.map(|client| client.ip())), Instant::now());
+    }
+
+    pub(crate) fn read(&self) -> Vec<Symptom> {
+        let rows = self.0.read(Instant::now()).into_iter();
+        rows.map(|((kind, reason, client), recent)| symptom(kind, reason, client, recent))
+            .collect()
+    }
+}
+
+impl ObservedRequest<'_> {
+    /// Records the response, if it is a symptom.
+    pub(crate) fn end(&mut self, headers: &HeaderMap, trace: &RequestTrace, answered: Instant) {
+        if let Some(status) = Status::from_header_map(headers)
+            && let Some(kind) = symptom_kind(status.code(), status.message())
+        {
+            // A health check takes a denial for a success.
+            if kind != SymptomKind::Denied || trace.key != READ_TEST_KEY {
+                self.note(kind, &constant_start(status.message()));
+            }
+        } else if answered - self.begun > SLOW_REQUEST + trace.hashing && !trace.waits {
+            self.note(SymptomKind::Slow, &format!("took more than {SLOW_REQUEST:?}"));
+        }
+        self.method = None;
+    }
+
+    fn note(&self, kind: SymptomKind, reason: &str) {
+        if let Some((service, method)) = self.method.map(MethodMetrics::name)
+            && is_application_method(service, method)
+        {
+            self.symptoms
+                .note(kind, format!("{method}: {reason}"), self.client);
+        }
+    }
+}
+
+impl Drop for ObservedRequest<'_> {
+    fn drop(&mut self) {
+        if self.method.is_some() && self.begun.elapsed() >= ABANDONED_AFTER {
+            self.note(SymptomKind::Slow, "the client gave up waiting");
+        }
+    }
+}
+
+/// Classifies a status. An ordinary error, such as a compacted revision or an expired token, is no symptom.
+fn symptom_kind(code: Code, message: &str) -> Option<SymptomKind> {
+    use ServerError::{AuthFailed, LoginRequired, PrefixQuota, TooLarge, TooManyOperations, Transient};
+    let is = |errors: &[ServerError]| errors.iter().any(|error| error.matches(message));
+    Some(match code {
+        Code::PermissionDenied => SymptomKind::Denied,
+        _ if is(&[AuthFailed, LoginRequired]) => SymptomKind::Denied,
+        _ if is(&[PrefixQuota]) || failure_cause(message) == FailureCause::RateLimited => {
+            SymptomKind::Throttled
+        }
+        Code::ResourceExhausted => SymptomKind::Refused,
+        _ if is(&[TooLarge, TooManyOperations]) => SymptomKind::Refused,
+        Code::Unknown | Code::Internal | Code::Unavailable | Code::DataLoss | Code::DeadlineExceeded => {
+            SymptomKind::Failed
+        }
+        _ if is(&[Transient]) => SymptomKind::Failed,
+        _ => return None,
+    })
+}
+
+/// Cuts a message before a quoted key, or before a number, which would make each occurrence a row of its own.
+fn constant_start(message: &str) -> String {
+    let is_number = |word: &str| word.trim_start_matches('(').starts_with(char::is_numeric);
+    Vec::from_iter(
+        message
+            .split(' ')
+            .take_while(|word| !word.contains('"') && !is_number(word)),
+    )
+    .join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::ApiError;
+    use crate::metrics::Metrics;
+
+    #[tokio::test(start_paused = true)]
+    #[rustfmt::skip] // One case a line.
+    async fn ordinary_errors_and_keys_are_not_recorded() {
+        let (metrics, ok, error) = (Metrics::default(), Some(Status::ok("")), |error: ApiError| Some(error.into()));
+        let denied = error(ApiError::Auth(almadia_store::AuthRefusal::PermissionDenied));
+        for (method, key, ms, status, expected) in [
+            ("KV/Put", "", 1000, ok.clone(), ""),
+            ("KV/Put", "", 1001, ok.clone(), "Slow Put: took more than 1s"),
+            ("KV/Compact", "", 1001, ok, ""),
+            ("KV/Put", "", 499, None, ""),
+            ("KV/Put", "", 500, None, "Slow Put: the client gave up waiting"),
+            ("KV/Range", "", 0, error(ApiError::Compacted), ""),
+            ("KV/Range", "", 0, error(ApiError::InvalidToken), ""),
+            ("KV/Range", "health", 0, denied.clone(), ""),
+            ("KV/Range", "", 0, denied, "Denied Range: etcdserver: permission denied"),
+            ("KV/Txn", "", 7000, error(ApiError::TimedOut), "Failed Txn: etcdserver: request timed out"),
+            ("KV/Put", "", 0, error(ApiError::RequestTooLarge), "Refused Put: etcdserver: request is too large"),
+            ("KV/Put", "", 0, Some(Status::resource_exhausted("quota exceeded for prefix \"/a\"")), "Throttled Put: quota exceeded for prefix"),
+            ("Lease/LeaseRevoke", "", 0, error(ApiError::LeaseNotFound), ""),
+        ] {
+            let (symptoms, mut trace) = (&RecentSymptoms::default(), RequestTrace::default());
+            trace.key = key.into();
+            let method = metrics.method(&format!("/etcdserverpb.{method}"));
+            let mut request = ObservedRequest { symptoms, method, client: None, begun: Instant::now() };
+            tokio::time::advance(Duration::from_millis(ms)).await;
+            if let Some(status) = status {
+                request.end(status.into_http::<()>().headers(), &trace, Instant::now());
+            }
+            drop(request);
+            let rows = symptoms.read().into_iter().map(|row| format!("{:?} {}", row.kind(), row.reason));
+            assert_eq!(String::from_iter(rows), expected);
+        }
+    }
+}
