@@ -34,10 +34,12 @@ class Link:
     loss: float = 0
     bytes_per_second: float | None = None
     busy_until: float = 0
+    # Larger packets are dropped without an ICMP message.
+    mtu: int = MTU
 
     def arrival(self, size: int, now: float, rng: random.Random) -> float | None:
         """Returns when a packet arrives, or None if it is lost."""
-        if rng.random() < self.loss:
+        if rng.random() < self.loss or size > self.mtu:
             return None
         if self.bytes_per_second:
             if self.busy_until > now + QUEUE_SECONDS_MAX:
@@ -67,7 +69,7 @@ class Network:
 
     def heal(self) -> None:
         for link in self.links.values():
-            link.delay_seconds, link.loss, link.bytes_per_second = 0, 0, None
+            link.delay_seconds, link.loss, link.bytes_per_second, link.mtu = 0, 0, None, MTU
 
     @staticmethod
     def _ip(wrapper: list[str], *commands: str) -> None:

@@ -62,6 +62,16 @@ class Doctor:
         goal = EVENTUALLY if self.is_short else 10
         self.bed.seconds(f"names {' and '.join(dict.fromkeys(kind for kind, _ in causes))}", took, goal)
 
+    def reports(self, kind: str, *phrases: str, severity: str = "problem") -> None:
+        """Waits for a finding whose message has all these phrases."""
+
+        def is_reported() -> bool:
+            self.is_healthy()
+            found = (one["message"] for one in self.findings if (one["kind"], one["severity"]) == (kind, severity))
+            return any(all(phrase in message for phrase in phrases) for message in found)
+
+        wait_for(kind, is_reported, WAIT_SECONDS, on_timeout=lambda text: fail(f"{text}: {self.findings}"))
+
     def follow_advice(self) -> None:
         """Pastes the commands of the first finding into a shell."""
         for command in self.findings[0]["commands"] or fail(f"no command in {self.findings[0]}"):
@@ -100,3 +110,12 @@ class Doctor:
     def print_findings(self, count: int | None = None) -> None:
         for finding in self.findings[:count]:
             print(f"  {finding['severity']}: {finding['message']}")
+
+
+def begin(bed: Testbed, size: int = 3, **settings: Any) -> tuple[Doctor, Member, Member, Member]:
+    """Starts a healthy cluster, and returns its doctor, the leader and two followers."""
+    bed.start(size, **settings)
+    doctor = Doctor(bed)
+    wait_for("a healthy cluster", lambda: doctor.is_healthy("--ignore=frequent_elections"))
+    leader, followers = bed.roles()
+    return doctor, leader, followers[0], followers[1]

@@ -16,16 +16,7 @@ from lib.outcome import wait_for
 from lib.resources import shifted_clock
 from lib.sync_delay import HANG
 
-from .doctor import Doctor
-
-
-def begin(bed, size=3, **settings):
-    """Starts a healthy cluster, and returns its doctor, the leader and two followers."""
-    bed.start(size, **settings)
-    doctor = Doctor(bed)
-    wait_for("a healthy cluster", lambda: doctor.is_healthy("--ignore=frequent_elections"))
-    leader, followers = bed.roles()
-    return doctor, leader, followers[0], followers[1]
+from .doctor import Doctor, begin
 
 
 def wipe(member: Member) -> None:
