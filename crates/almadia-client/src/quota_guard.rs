@@ -315,12 +315,10 @@ async fn scrape(address: &Address) -> Option<String> {
     Some(size_samples(&timeout(RESPONSE_WAIT_MAX, response).await.ok()??))
 }
 
-/// Extracts the samples of sizes from an HTTP response. The border of a chunk can be inside a line.
+/// Extracts the samples of sizes from an HTTP response, whose last line may be cut.
 fn size_samples(response: &str) -> String {
-    let body = response.split_once("\r\n\r\n").map_or(response, |(_, body)| body);
-    let is_chunked = body.contains("\r\n");
-    let text = String::from_iter(body.split("\r\n").skip(is_chunked.into()).step_by(2));
-    text.split_inclusive('\n')
+    response
+        .split_inclusive('\n')
         .filter(|line| line.contains("_bytes ") && line.ends_with('\n'))
         .collect()
 }
@@ -328,14 +326,6 @@ fn size_samples(response: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn quota_is_read_across_chunks() {
-        let response = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n23\r\netcd_server_quota_backend_bytes 3.3\r\n\
-            2e\r\n554432e+07\netcd_mvcc_db_total_size_in_bytes 7\n\r\n0\r\n\r\n";
-        let space = MemberSpace::new(None, &size_samples(response)).unwrap();
-        assert_eq!((space.quota_bytes, space.total_bytes), (Some(32 << 20), 7));
-    }
 
     #[test]
     fn writes_are_counted_as_the_member_counts_them() {
