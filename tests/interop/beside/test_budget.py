@@ -61,6 +61,20 @@ def test_short_history_is_measured_before_it_is_replayed(source):
     assert sent(source)[0] == 1
 
 
+def test_changes_during_a_long_plan_take_no_snapshot(source, stack):
+    member = source[0]
+    write_pods(member, 30, 100_000, 30)
+    point = create_settings(member)
+    member.delete(SETTINGS)
+    command = [ALMADIA, "undo", "--prefix=/registry/", f"--to-revision={point}", "--timeout=60s"]
+    planner = stack.enter_context(Process([*command, f"--endpoints={slow_link(stack, member)}"], source.root))
+    planner.wait_for("a page", lambda: member.metric("etcd_network_client_grpc_sent_bytes_total") > 1e6)
+    for _ in range(1100):
+        member.put("/noise")
+    planner.wait(0, "1 to restore", timeout=120)
+    assert sent(source)[0] == 0
+
+
 def test_long_history_without_a_snapshot_is_refused(source):
     member, line = source[0], f"history {PODS}p1"
     write_pods(member, 2000, 5000, 100)

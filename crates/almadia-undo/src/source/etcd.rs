@@ -8,7 +8,7 @@ use almadia_archive::point::RequestedPoint;
 use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::etcd_history::{RevisionWatch, current_header, is_compacted};
-use almadia_client::internal::{HistoryReader, RangePager};
+use almadia_client::internal::{HistoryReader, RangePager, is_etcd};
 use almadia_client::key_range::{KeyRange, prefix_range};
 use almadia_proto::almadia_v1::{RevisionAtResponse, RevisionChanges};
 use almadia_proto::etcdserverpb::RangeRequest;
@@ -30,6 +30,22 @@ tokio::task_local! {
 /// Runs a command whose queries share a reader.
 pub(super) async fn with_shared_reader<T>(command: impl Future<Output = T>) -> T {
     SHARED_READER.scope(Cell::new(None), command).await
+}
+
+/// Starts the shared reader at `first`, or else now. After long work, the same changes would take a snapshot. A failure
+/// is left for the query that needs them.
+pub(crate) async fn read_ahead(cluster: &Cluster, keys: &KeyRange, first: Option<i64>) {
+    if let Ok(true) = is_etcd(cluster).await
+        && let Ok(header) = current_header(cluster).await
+        && let Ok(reader) = open_reader(cluster, keys, first.unwrap_or(i64::MAX).min(header.revision)).await
+    {
+        share(reader);
+    }
+}
+
+fn share(reader: HistoryReader) {
+    // Outside a command there is no later query.
+    let _ = SHARED_READER.try_with(|shared| shared.set(Some(reader)));
 }
 
 /// Answers in place of `RevisionAt`. The oldest revision is looked up only if the target is before it.
@@ -119,8 +135,7 @@ pub(super) async fn changes(
             };
         }
         if reached >= last {
-            // Outside a command there is no later query.
-            let _ = SHARED_READER.try_with(|shared| shared.set(Some(reader)));
+            share(reader);
         }
     }
     Ok(())

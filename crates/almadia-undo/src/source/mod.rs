@@ -31,6 +31,7 @@ use bytes::Bytes;
 
 use archived::ArchivedHistory;
 use backups::BackupSeries;
+pub(crate) use etcd::read_ahead;
 use pager::RangePager;
 use retained::RetainedHistory;
 

@@ -94,6 +94,7 @@ async fn execute<'a>(
     }
     source.restrict_to(cluster, header.cluster_id).await?;
     saved::remove_expired();
+    kubernetes::read_ahead(cluster, &request, &source).await;
     let (live, mut attempt) = (HistorySource::Live(cluster), 1);
     // A compaction can take away revisions that planning has yet to read. Nothing is written so far, so it starts again.
     let (mut undo, revision, (plan, mut work)) = loop {

@@ -283,6 +283,15 @@ impl ObjectPlan {
     }
 }
 
+/// Starts to receive the changes that [`catch_up`] will need, and those that the search for a point lacks in an archive.
+pub(super) async fn read_ahead(cluster: &Cluster, request: &UndoRequest<'_>, source: &HistorySource<'_>) {
+    let objects = registry(&request.layout);
+    if almadia_archive::key_range::overlaps(&request.range(), &objects.key) {
+        let first = source.archive_end().filter(|_| !request.common.has_point());
+        crate::source::read_ahead(cluster, &objects, first).await;
+    }
+}
+
 /// Reads the states, and widens the scope until it has all dependents.
 async fn load_planner(
     source: &HistorySource<'_>,
