@@ -181,6 +181,7 @@ def test_export_of_a_majority_has_every_acknowledged_write(start_cluster, check_
     for majority in (lagging, follower), (follower, lagging), (lagging, leader, follower):
         check_export(wanted, *(member.data_dir for member in majority))
     assert files(*(member.data_dir for member in cluster)) == before
+    almadia("backup", "restore", lagging.data_dir, "--etcd-snapshot", lagging.root / "alone", says="may have later")
     refused(follower, "same member", shutil.copytree(follower.data_dir, follower.root / "copy"))
     refused(follower, "different clusters", foreign.data_dir)
     refused(follower, "not a member's data directory", lagging.root)

@@ -75,6 +75,21 @@ def test_changes_during_a_long_plan_take_no_snapshot(source, stack):
     assert sent(source)[0] == 0
 
 
+def test_failed_download_gets_a_new_watch(source, stack):
+    member = source[0]
+    write_pods(member, 1100, 4000, 10)
+    member.call("maintenance/hash")
+    mirror = [ALMADIA, "make-mirror", "--rev=1", "--prefix=/late", "--dest-prefix=/copy", "--timeout=60s", member.url]
+    copier = stack.enter_context(Process([*mirror, f"--endpoints={slow_link(stack, member)}"], source.root))
+    copier.wait_for("the transfer", lambda: sent(source)[0])
+    copier.process.send_signal(signal.SIGSTOP)
+    member.start()
+    copier.process.send_signal(signal.SIGCONT)
+    member.put("/late", "value")
+    copier.wait_for("the copy", lambda: member.get("/copy"))
+    assert sent(source)[0] == 2 and "stream interrupted" not in copier.output()
+
+
 def test_long_history_without_a_snapshot_is_refused(source):
     member, line = source[0], f"history {PODS}p1"
     write_pods(member, 2000, 5000, 100)
@@ -147,6 +162,7 @@ def slow_link(stack, member):
             while data := source.recv(1 << 16):
                 target.sendall(data)
                 time.sleep(len(data) / 1e6)
+            target.shutdown(socket.SHUT_RDWR)
 
     def accept():
         with contextlib.suppress(OSError):

@@ -92,6 +92,9 @@ pub(super) async fn export(arguments: &BackupRestoreArguments, file: &Path) -> R
             if is_alone && recovered.may_be_stale {
                 tell_line("almadia: warning: this member's peer may have taken over and accepted later writes; specify the \
                      data directories of both");
+            } else if is_alone && recovered.membership.voters.iter().any(|voters| voters.ids.len() > 1) {
+                tell_line("almadia: warning: other members may have later acknowledged writes; to export them all, \
+                    specify the data directories of a majority");
             }
             restore_store(recovered, &staged)
         })
@@ -100,8 +103,7 @@ pub(super) async fn export(arguments: &BackupRestoreArguments, file: &Path) -> R
     if omitted > 0 {
         tell_line(&format!(
             "almadia: warning: the last {omitted} command(s) in the WAL are left out, because this member does not know \
-             whether they were committed. They may have been acknowledged; to keep them, add --include-unconfirmed, \
-             or specify the data directories of a majority"
+             whether they were committed. They may have been acknowledged; to keep them, add --include-unconfirmed"
         ));
     }
     report.json["omitted_unconfirmed"] = omitted.into();

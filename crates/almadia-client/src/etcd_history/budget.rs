@@ -100,12 +100,15 @@ async fn is_replay_small(cluster: &Cluster, first: i64) -> Result<bool, CommandE
             Err(error) if error.is_refused(Code::PermissionDenied) => break,
             watch => watch?,
         };
-        let Ok(revisions) = watch.next_past().await? else {
-            break;
-        };
-        let bytes: usize = revisions.iter().map(Message::encoded_len).sum();
-        if bytes > REPLAY_BYTES_MAX || watch.head - first > REPLAY_REVISIONS_MAX {
-            return Ok(false);
+        // A busy etcd may add a second pass while it is measured.
+        let (head, mut bytes) = (watch.head, 0);
+        while watch.reached < head
+            && let Ok(revisions) = watch.next_past().await?
+        {
+            bytes += revisions.iter().map(Message::encoded_len).sum::<usize>();
+            if bytes > REPLAY_BYTES_MAX || head - first > 2 * REPLAY_REVISIONS_MAX {
+                return Ok(false);
+            }
         }
         start -= UNMEASURED_REVISIONS_MAX;
     }

@@ -8,8 +8,9 @@ use almadia_pacing::Backoff;
 use almadia_proto::mvccpb::KeyValue;
 use almadia_snapshot::etcd::EtcdSnapshot;
 use almadia_snapshot::internal::{check_space, records_from};
+use almadia_store::disk::ForeignState;
 use prost::Message;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::budget::{self, LongHistory};
 use super::spooled_watch::{HistoryPart, SpooledWatch};
@@ -23,6 +24,9 @@ use crate::snapshot::spool::{cannot_spool, spool, unreadable};
 
 /// Size at which a part of the snapshot ends with its revision.
 const PART_BYTES: usize = 1 << 20;
+/// Number of attempts to download a snapshot, and the shortest pause between them.
+const DOWNLOADS_MAX: usize = 3;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Initial and maximum backoff between attempts to resume.
 const BACK_OFF_MIN: Duration = Duration::from_millis(50);
 const BACK_OFF_MAX: Duration = Duration::from_secs(2);
@@ -48,11 +52,8 @@ impl HistoryReader {
     /// Reads `keys` from the revision `first`.
     pub async fn open(cluster: &Cluster, keys: &KeyRange, first: i64) -> Result<Self, CommandError> {
         if let Some(history) = budget::assess(cluster, keys, first).await? {
-            let last = current_header(cluster).await?.revision;
-            // Before the download, during which etcd would move too far ahead again.
-            let later = Self::open_at_head(cluster, keys, last).await?;
-            match SpooledPast::download(cluster, &history, last).await {
-                Ok(past) => {
+            match SpooledPast::download(cluster, keys, &history).await {
+                Ok((past, later)) => {
                     return Ok(Self {
                         first,
                         reached: first - 1,
@@ -77,6 +78,30 @@ impl HistoryReader {
             past: None,
             watch: SpooledWatch::open(cluster, keys.clone(), first).await?,
         })
+    }
+
+    /// Starts to read at the current revision, and then downloads a snapshot. Each attempt has its own watch, because a
+    /// member that fails ends both.
+    pub(crate) async fn open_with_snapshot(
+        cluster: &Cluster,
+        keys: &KeyRange,
+    ) -> Result<(Self, (EtcdSnapshot<File>, ForeignState)), CommandError> {
+        let attempt = async || {
+            let reader = Self::open_at_head(cluster, keys, current_header(cluster).await?.revision).await?;
+            Ok((reader, spool(cluster).await?))
+        };
+        for _ in 1..DOWNLOADS_MAX {
+            let started_at = Instant::now();
+            match attempt().await {
+                Err(CommandError::Failed(reason)) => {
+                    tell_line(&format!("almadia: retrying after this error: {reason}"))
+                }
+                outcome => return outcome,
+            }
+            // The member gets at least as long to recover as it has been sending.
+            sleep(started_at.elapsed() + RETRY_PAUSE).await;
+        }
+        attempt().await
     }
 
     /// Makes a new reader keep what it has returned, for [`Self::seek`].
@@ -173,9 +198,15 @@ impl HistoryReader {
 }
 
 impl SpooledPast {
-    async fn download(cluster: &Cluster, history: &LongHistory, last: i64) -> Result<Self, CommandError> {
+    /// Also returns the reader of the later changes.
+    async fn download(
+        cluster: &Cluster,
+        keys: &KeyRange,
+        history: &LongHistory,
+    ) -> Result<(Self, HistoryReader), CommandError> {
         check_space(&std::env::temp_dir(), history.database_bytes).map_err(cannot_spool)?;
-        let (snapshot, state) = spool(cluster).await?;
+        let (later, (snapshot, state)) = HistoryReader::open_with_snapshot(cluster, keys).await?;
+        let (compacted, last) = (state.compacted.get(), later.first);
         if state.revision.get() < last {
             return Err(unreadable("it came from a member that is lagging behind"));
         }
@@ -184,11 +215,14 @@ impl SpooledPast {
             history.revision_count,
             size(history.database_bytes.cast_signed())
         ));
-        Ok(Self {
-            snapshot,
-            compacted: state.compacted.get(),
-            last,
-        })
+        Ok((
+            Self {
+                snapshot,
+                compacted,
+                last,
+            },
+            later,
+        ))
     }
 
     fn read(&mut self, keys: &KeyRange, first: i64) -> Result<HistoryPart, CommandError> {

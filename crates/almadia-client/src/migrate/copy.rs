@@ -15,7 +15,7 @@ use crate::error::CommandError;
 use crate::etcd_history::reader::HistoryReader;
 use crate::key_range::prefix_range;
 use crate::progress::ProgressReporter;
-use crate::snapshot::spool::{spool, unreadable};
+use crate::snapshot::spool::unreadable;
 
 impl From<ReadError> for MigrationError {
     fn from(error: ReadError) -> Self {
@@ -36,10 +36,9 @@ pub(super) async fn copy_snapshot(
         ))
         .into());
     }
-    // Before the copy, whose duration etcd would otherwise have to replay.
-    let later = HistoryReader::open_at_head(source.cluster(), &prefix_range(b""), current).await?;
-    let (mut snapshot, state) = spool(source.cluster()).await?;
-    if state.revision.0 < current {
+    let (later, (mut snapshot, state)) =
+        HistoryReader::open_with_snapshot(source.cluster(), &prefix_range(b"")).await?;
+    if state.revision.0 <= later.reached() {
         return Err(MigrationError::Outdated(
             "the snapshot came from an etcd member that is lagging behind".to_owned(),
         ));
