@@ -119,6 +119,27 @@ def test_rejected_revert_is_not_written(kubernetes):
     assert kubernetes.get(path) == before
 
 
+@pytest.mark.parametrize(
+    ("collection", "spec", "field", "is_checked"),
+    [
+        (f"{APPS}/deployments", WORKLOAD, "replicas", True),
+        ("/apis/policy/v1/namespaces/default/poddisruptionbudgets", {}, "expectedPods", False),
+    ],
+)
+def test_new_status_does_not_stop_a_revert(kubernetes, tmp_path, collection, spec, field, is_checked):
+    """The status changes before every dry run. Only the second kind needs a resource version for an update."""
+    name = kubernetes.request("POST", collection, {"metadata": {"name": "busy"}, "spec": spec})["kind"] + "/busy"
+    kubernetes.request("PATCH", f"{collection}/busy", {"metadata": {"labels": {"bad": "yes"}}})
+    flag = f"--kubeconfig={kubernetes.kubeconfig}"
+    patch = f'patch {name} {flag} --subresource=status --type=merge -p "status: {{{field}: $$}}" </dev/null >/dev/null'
+    (tmp_path / "kubectl").write_text(
+        f'#!/bin/sh -e\n[ "$1" != replace ] || "{find_kubectl()}" {patch}\nexec "{find_kubectl()}" "$@"\n'
+    )
+    (tmp_path / "kubectl").chmod(0o700)
+    output = undo(kubernetes.cluster, name, flag, "--yes", path=tmp_path, says="1 reverted")
+    assert ("Not checked" not in output) == is_checked
+
+
 def test_dry_run_writes_nothing(kubernetes):
     kubernetes.request("POST", f"{RBAC}/clusterroles", {"metadata": {"name": "a?b#c"}})
     path = f"{RBAC}/clusterroles/a%3Fb%23c"

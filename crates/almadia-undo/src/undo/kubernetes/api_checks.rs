@@ -113,9 +113,9 @@ impl ObjectPlan {
                         UndoStep::new(&entry.key, UndoAction::Fail, &reason),
                     );
                 }
-                Err((ApiFailure::Rejected | ApiFailure::NotFound, _)) => {
+                Err((ApiFailure::Rejected | ApiFailure::NotFound | ApiFailure::Conflict, _)) => {
                     self.notes.insert(format!(
-                        "Not checked: the revert of {} that are encrypted, have unknown fields, or are not served.",
+                        "Not checked: the revert of {} that are encrypted, have unknown fields, keep changing, or are not served.",
                         entry.resource
                     ));
                 }
@@ -227,6 +227,14 @@ async fn uses_store(
 async fn submit(api: &Kubectl, entry: &Entry, step: &UndoStep) -> ApiResult {
     let mut object = decode(&step.value).map_err(|error| (ApiFailure::NotFound, error.to_string()))?;
     let path = object_path(&collection(entry, text(&object["apiVersion"])), &entry.name);
+    // Most built-in kinds need no resource version, which each new status would outdate.
+    if entry.built_in_kind().is_some() {
+        object["metadata"]["resourceVersion"] = "".into();
+        match api.dry_run(&path, &object).await {
+            Err((ApiFailure::Rejected, cause)) if cause.contains("metadata.resourceVersion") => {}
+            response => return response,
+        }
+    }
     object["metadata"]["resourceVersion"] = step.guard.to_string().into();
     for _ in 1..ATTEMPTS_MAX {
         match api.dry_run(&path, &object).await {

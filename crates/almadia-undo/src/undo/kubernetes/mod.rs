@@ -263,7 +263,13 @@ impl ObjectPlan {
     async fn replan(&mut self, cluster: &Cluster) -> Result<(), CommandError> {
         self.refresh(cluster).await?;
         self.round = RestoreRound::plan(&mut self.planner, self.revision)?;
-        self.dry_run().await
+        if self.api.is_some() && self.round.has_writes {
+            self.dry_run().await?;
+            // A status may have changed during the dry runs, and would fail the guard in every round.
+            self.refresh(cluster).await?;
+            self.round = RestoreRound::plan(&mut self.planner, self.revision)?;
+        }
+        Ok(())
     }
 
     /// Updates the current state. Returns whether an object that should stay was removed or marked for deletion.
