@@ -97,7 +97,9 @@ def test_long_history_without_a_snapshot_is_refused(source):
     member.add_user("root", "root")
     member.add_user("app", "app", permType="READ", **prefix_range(PODS))
     member.call("auth/enable")
-    with_variables(source, line, 1, "requires the root role", ALMADIA_USER="app:app")
+    # etcd 3.5 denies a snapshot with the code Unknown, so the refusal quotes its message.
+    cause = "permission denied" if '"etcdserver":"3.5' in member.page("/version") else "requires the root role"
+    with_variables(source, line, 1, [cause, "ALMADIA_ETCD_REPLAY_MAX"], ALMADIA_USER="app:app")
     assert sent(source) == (0, 0)
     with_variables(source, f"{line} --from-revision 1500", 0, "p1", ALMADIA_USER="app:app")
     with_variables(source, line, 0, "p1", ALMADIA_USER="app:app", ALMADIA_ETCD_REPLAY_MAX=4000)
@@ -187,6 +189,6 @@ def test_slow_snapshot_is_abandoned_only_if_it_harms(start_cluster, etcd, stack,
     saver.wait_for("the transfer", lambda: sent(source)[0])
     if harm == "defragmentation":
         member.call("maintenance/defragment")
-    with repeated(lambda: member.put("/noise"), 0.02 if harm else 1):
+    with repeated(lambda: member.put("/noise") if harm else member.get("/noise"), 0.02):
         saver.wait(*[1, "the snapshot was abandoned", harm] if harm else [0], timeout=120)
     member.put("/served")
