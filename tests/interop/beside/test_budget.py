@@ -47,7 +47,7 @@ def test_long_history_comes_from_one_snapshot(source):
     assert outputs == [with_variables(source, line, ALMADIA_ETCD_REPLAY_MAX="5,000") for line in lines]
     assert len(outputs[-1].splitlines()) == 2000 + 11 + 1 and json.loads(outputs[-1].splitlines()[-1])["previous_value"]
     with repeated(lambda: member.put("/noise"), 0):
-        cli(source, *"kube undo cm/settings -n shop --settle 1s --yes".split(), says="1 restored")
+        cli(source, "kube", "undo", "cm/settings", "-n", "shop", "--settle=1s", "--yes", says="1 restored")
     assert sent(source)[0] == len(lines) + 1
 
 
