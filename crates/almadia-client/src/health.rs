@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use almadia_diagnosis::internal::READ_TEST_KEY;
 use almadia_proto::almadia_v1::ClusterFacts;
 use almadia_proto::almadia_v1::FailureCause;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
@@ -14,6 +15,7 @@ use tonic::{Response, Status};
 
 use super::broadcast::{self, EndpointResponse};
 use super::cluster::{Cluster, patient_request};
+use super::collector::{self, Scope};
 use super::defrag::took;
 use super::dialect::is_called_etcdctl;
 use super::error::{CommandError, EXIT_FAILED, EXIT_OK};
@@ -23,12 +25,9 @@ use super::global::Output;
 use super::login::Connection;
 use super::output::{Report, table};
 use super::request_failure::RequestFailure;
-use super::{alarm, diagnosis, members, status_cluster};
+use super::{alarm, diagnosis, members};
 
 pub use crate::released::health::run;
-
-/// The key that the health check reads. It need not exist.
-const KEY: &str = "health";
 
 /// Timeout of each step of gathering facts for warnings. Facts that are late are left out, so that probes do not wait.
 const FACTS_MAX: Duration = Duration::from_millis(500);
@@ -94,15 +93,17 @@ async fn facts(asked: &[EndpointResponse<RangeResponse>], cluster: &Cluster) -> 
     let (serving, mut listed, mut leader_view) = (broadcast::responders(asked), Vec::new(), None);
     if asked.len() > 1 && !serving.is_empty() {
         let serving = cluster.at(serving).with_attempt_max(FACTS_MAX, FACTS_MAX);
-        let (list, view) = tokio::join!(members::list(&serving, false), status_cluster::ask(&serving));
+        let (list, view) = tokio::join!(members::list(&serving, false), collector::leader_view(&serving));
         (listed, leader_view) = (list.unwrap_or_default(), view);
     }
-    diagnosis::gather(cluster, asked, &listed, leader_view, FACTS_MAX).await
+    let mut facts = collector::complete(cluster, asked, &listed, Scope::Health, FACTS_MAX).await;
+    facts.leader_view = leader_view;
+    facts
 }
 
 async fn read_key(connection: Connection) -> Result<Response<RangeResponse>, Status> {
     let message = RangeRequest {
-        key: KEY.into(),
+        key: READ_TEST_KEY.into(),
         ..RangeRequest::default()
     };
     match KvClient::new(connection).range(patient_request(message)).await {

@@ -12,6 +12,7 @@ mod broadcast;
 pub mod cert;
 pub mod check;
 pub mod cluster;
+mod collector;
 pub mod command_line;
 pub mod compact;
 pub mod defrag;

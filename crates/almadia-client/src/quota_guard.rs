@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::ops::AddAssign;
 use std::time::Duration;
 
+use almadia_diagnosis::internal::{Alarm, MemberReport, SizeReport, status_alarms};
 use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use almadia_proto::etcdserverpb::{StatusRequest, StatusResponse};
 use futures_util::future::join_all;
@@ -16,7 +17,7 @@ use crate::cluster::{Cluster, RetryPolicy};
 use crate::error::CommandError;
 use crate::global::Address;
 use crate::output::{size, tell_line};
-use crate::{members, startup_probe};
+use crate::{collector, members};
 
 const ETCD_DEFAULT_QUOTA_BYTES: i64 = 2 << 30;
 /// A twentieth of etcd's quota, but no more than this, is left for what other clients write between two measurements.
@@ -33,10 +34,7 @@ const MEASURE_BYTES: i64 = 256 << 10;
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(5);
 const SILENT_PAUSE: Duration = Duration::from_secs(30);
 /// Almadia reports no flag for a configured quota, but its size in use is then this close to that of the live data.
-const LIVE_MARGIN_BYTES: u64 = 1 << 20;
-const IN_USE_METRIC: &str = "etcd_mvcc_db_total_size_in_use_in_bytes";
-/// The rest of a longer scrape is ignored.
-const METRICS_BYTES_MAX: u64 = 8 << 20;
+const LIVE_MARGIN_BYTES: f64 = 1024.0 * 1024.0;
 
 /// The space that writes take, in each of the ways that servers count it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,7 +60,7 @@ struct GuardedMember {
     /// The cluster ID and the member ID, if the user may read the status.
     ids: Option<(u64, u64)>,
     /// The last scrape. It has the quota of etcd 3.5, and the size if only root may read the status.
-    metrics: Option<String>,
+    metrics: Option<SizeReport>,
     space: Option<MemberSpace>,
     asked_at: Instant,
 }
@@ -220,7 +218,7 @@ impl GuardedMember {
         }
         let header = status.as_ref().and_then(|status| status.header.as_ref());
         self.ids = header.map(|header| (header.cluster_id, header.member_id));
-        self.space = MemberSpace::new(status.as_ref(), self.metrics.as_deref().unwrap_or_default());
+        self.space = MemberSpace::new(status.as_ref(), self.metrics.unwrap_or_default());
         self.asked_at = Instant::now();
         if self.space.is_none() {
             self.warn("does not report its size, so its quota is not checked");
@@ -236,31 +234,26 @@ impl GuardedMember {
 }
 
 impl MemberSpace {
-    fn new(status: Option<&StatusResponse>, metrics: &str) -> Option<Self> {
-        let metric = |name: &str| {
-            let value = metrics
-                .lines()
-                .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-            Some(value?.parse::<f64>().ok()? as i64)
-        };
-        let read = |field: fn(&StatusResponse) -> i64, name| {
+    fn new(status: Option<&StatusResponse>, metrics: SizeReport) -> Option<Self> {
+        let read = |field: fn(&StatusResponse) -> i64, metric: Option<f64>| {
             status
                 .map(field)
                 .filter(|bytes| *bytes != 0)
-                .or_else(|| metric(name))
+                .or(metric.map(|bytes| bytes as i64))
         };
-        let total_bytes = read(|status| status.db_size, "etcd_mvcc_db_total_size_in_bytes")?;
-        let in_use_bytes = read(|status| status.db_size_in_use, IN_USE_METRIC);
+        let total_bytes = read(|status| status.db_size, metrics.database)?;
+        let in_use_bytes = read(|status| status.db_size_in_use, metrics.in_use);
         Some(Self {
-            accounting: match metric("almadia_live_bytes").zip(metric(IN_USE_METRIC)) {
+            accounting: match metrics.live.zip(metrics.in_use) {
                 None => QuotaAccounting::Pages,
-                Some((live, in_use)) if in_use.abs_diff(live) > LIVE_MARGIN_BYTES => QuotaAccounting::History,
+                Some((live, in_use)) if (in_use - live).abs() > LIVE_MARGIN_BYTES => QuotaAccounting::History,
                 Some(_) => QuotaAccounting::Live,
             },
             total_bytes,
             in_use_bytes: in_use_bytes.unwrap_or(total_bytes),
-            quota_bytes: read(|status| status.db_size_quota, "etcd_server_quota_backend_bytes"),
-            has_alarm: status.is_some_and(|status| status.errors.iter().any(|text| text.contains("NOSPACE"))),
+            quota_bytes: read(|status| status.db_size_quota, metrics.quota),
+            has_alarm: status
+                .is_some_and(|status| status_alarms(status).any(|alarm| alarm == Alarm::NoSpace)),
         })
     }
 
@@ -305,22 +298,14 @@ impl MemberSpace {
 /// Returns a member's quota, which etcd 3.5 reports only as a metric.
 pub(crate) async fn quota_bytes(address: &Address, status: &StatusResponse) -> Option<i64> {
     match status.db_size_quota {
-        0 => MemberSpace::new(Some(status), &scrape(address).await?)?.quota_bytes,
+        0 => Some(scrape(address).await?.quota? as i64),
         bytes => Some(bytes),
     }
 }
 
-async fn scrape(address: &Address) -> Option<String> {
-    let response = startup_probe::get(address, "/metrics", METRICS_BYTES_MAX);
-    Some(size_samples(&timeout(RESPONSE_WAIT_MAX, response).await.ok()??))
-}
-
-/// Extracts the samples of sizes from an HTTP response, whose last line may be cut.
-fn size_samples(response: &str) -> String {
-    response
-        .split_inclusive('\n')
-        .filter(|line| line.contains("_bytes ") && line.ends_with('\n'))
-        .collect()
+async fn scrape(address: &Address) -> Option<SizeReport> {
+    let (_, samples) = collector::scrape(address, Instant::now() + RESPONSE_WAIT_MAX).await?;
+    Some(MemberReport::from_samples(samples).bytes)
 }
 
 #[cfg(test)]

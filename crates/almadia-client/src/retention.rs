@@ -9,10 +9,8 @@ use almadia_proto::message;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::broadcast;
 use super::cluster::{Cluster, RetryPolicy};
 use super::error::CommandError;
-use super::global::Address;
 use super::output::{Report, format_time};
 use super::quota::CONFLICTS_MAX;
 use super::usage_output::{bytes, explain, name, named};
@@ -214,14 +212,8 @@ pub async fn status(cluster: &Cluster) -> Result<RetentionStatus, CommandError> 
 }
 
 /// Adds the reach of undo to the report of `almadia status`, from the member that has the least.
-pub(crate) async fn add_reach(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>) {
-    let asked = broadcast::ask_as(cluster, addresses, |channel| async move {
-        RetentionClient::new(channel)
-            .get(message!(RetentionGetRequest { serializable: true }))
-            .await
-    });
-    let statuses = asked.await.into_iter().filter_map(|asked| asked.answer.ok());
-    if let Some(status) = shortest_reach(statuses) {
+pub(crate) fn add_reach(report: &mut Report, status: Option<RetentionStatus>) {
+    if let Some(status) = status {
         report.text.extend((describe_reach(&status) + "\n").bytes());
         report.json["retention"] = to_json(&status);
     }

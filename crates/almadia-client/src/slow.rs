@@ -4,32 +4,27 @@
 
 use std::time::UNIX_EPOCH;
 
-use almadia_proto::almadia_v1::admin_client::AdminClient;
-use almadia_proto::almadia_v1::{SlowRequest, SlowResponse};
+use almadia_proto::almadia_v1::{ClusterFacts, SlowResponse};
 use serde_json::{Value, json};
 
-use super::broadcast;
-use super::cluster::Cluster;
-use super::global::Address;
 use super::output::Report;
 use super::text::ago;
 
-/// Queries these members and appends their results to the report.
-pub async fn add(report: &mut Report, cluster: &Cluster, addresses: Vec<Address>) {
-    let asked = broadcast::ask_as(cluster, addresses, |channel| async move {
-        AdminClient::new(channel).slow(SlowRequest {}).await
-    });
-    for asked in asked.await {
-        let Ok(answer) = asked.answer else { continue };
-        let endpoint = &asked.address.authority;
+/// Appends the members' slow requests to the report.
+pub fn add(report: &mut Report, facts: &ClusterFacts) {
+    for member in &facts.members {
+        let Some(answer) = &member.slow_requests else {
+            continue;
+        };
+        let endpoint = &member.endpoint;
         let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-        if let Some(line) = line(endpoint, &answer, now_ms) {
+        if let Some(line) = line(endpoint, answer, now_ms) {
             report.text.extend_from_slice(line.as_bytes());
         }
         if let Some(members) = report.json["members"].as_array_mut()
             && let Some(member) = members.iter_mut().find(|member| member["endpoint"] == **endpoint)
         {
-            member["slow"] = as_json(&answer);
+            member["slow"] = as_json(answer);
         }
     }
 }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::broadcast::{self, EndpointResponse};
 use super::cluster::Cluster;
+use super::collector::{self, Scope};
 use super::diagnosis;
 use super::error::{CommandError, EXIT_FAILED};
 use super::etcdctl::PrintableResponse;
@@ -89,8 +90,8 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
     let view = match broadcast::somebody(&statuses) {
         // A member that is stalled or cut off would report that there is no leader.
         Ok(()) => match leader_address(&statuses) {
-            Some(leader) => status_cluster::ask(&cluster.at(vec![leader.clone()])).await,
-            None => status_cluster::ask(&cluster.at(answered.clone())).await,
+            Some(leader) => collector::leader_view(&cluster.at(vec![leader.clone()])).await,
+            None => collector::leader_view(&cluster.at(answered)).await,
         },
         // They run, and report why they do not serve.
         Err(_) if is_running => None,
@@ -99,13 +100,15 @@ pub async fn run(arguments: &StatusArguments, cluster: &Cluster) -> Result<Repor
         Err(error) => return Err(error),
     };
     let answer = PrintableResponse::Statuses(statuses.iter().filter_map(EndpointResponse::shown).collect());
-    let facts = diagnosis::gather(cluster, &statuses, &members, view, cluster.timeout()).await;
+    let mut facts =
+        collector::complete(cluster, &statuses, &members, Scope::Summary, cluster.timeout()).await;
+    facts.leader_view = view;
     let mut report = render(&statuses, &members, &facts, status_table::terminal_width()).answering(answer);
     let complaints = statuses.iter().filter_map(|status| status.complaint("status"));
     report.complaints.extend(complaints);
     status_health::add(&mut report, &facts);
-    super::retention::add_reach(&mut report, cluster, answered.clone()).await;
-    slow::add(&mut report, cluster, answered).await;
+    super::retention::add_reach(&mut report, facts.retention.clone());
+    slow::add(&mut report, &facts);
     diagnosis::add(&mut report, &facts);
     if let Some(error) = unlisted {
         tell_line(&format!(

@@ -1,25 +1,8 @@
 //! Adds the cluster's size and the leader's current activity to `almadia status`.
 
-use almadia_proto::almadia_v1::admin_client::AdminClient;
-use almadia_proto::almadia_v1::{ClusterMember, ClusterRequest, ClusterResponse};
+use almadia_proto::almadia_v1::{ClusterMember, ClusterResponse};
 use serde_json::{Value, json};
 use std::fmt::Write;
-use std::time::Duration;
-
-use super::cluster::{Cluster, RetryPolicy};
-
-/// Timeout for the cluster status, which may never arrive without a leader and must not delay the members' own
-/// statuses.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
-
-/// Fetches the cluster status from the leader through any member. Returns `None` for non-Almadia servers.
-pub async fn ask(cluster: &Cluster) -> Option<ClusterResponse> {
-    let answer = cluster.call(RetryPolicy::Freely, |channel| async move {
-        AdminClient::new(channel).cluster(ClusterRequest {}).await
-    });
-    let answer = tokio::time::timeout(ANSWER_MAX, answer).await.ok()?;
-    answer.ok().map(tonic::Response::into_inner)
-}
 
 /// Formats the cluster summary that is printed below the member table.
 pub fn text(view: &ClusterResponse, failure_tolerance: Option<usize>) -> String {

@@ -4,7 +4,7 @@
 
 use almadia_proto::almadia_v1::{ClusterFacts, FailureCause};
 
-use crate::facts::{ClusterState, MemberState, Presence, inspection_error_cause, is_etcd, names};
+use crate::facts::{ClusterState, MemberState, Presence, names};
 use crate::finding::Finding;
 use crate::text::without_controls;
 
@@ -82,8 +82,8 @@ fn judge(
         member.is_working()
             && member.has_leader().is_some()
             && member.read_error().is_none_or(str::is_empty)
-            && inspection_error_cause(member.facts) != FailureCause::Timeout
-            && member.metric("almadia_recovered") != Some(0.0)
+            && member.report.inspection_error_cause != FailureCause::Timeout
+            && !member.report.raft.is_recovering
             && !impaired.contains(&&member.id)
     });
     let need = if cluster.is_protected() {
@@ -124,7 +124,7 @@ fn missing_proof(
             .is_some_and(|host| host.sync_ms.is_some());
         let is_connected = |peer: &&MemberState<'_>| peer.id == member.id || member.link_to(peer).is_some();
         member.read_error().is_some()
-            && match is_etcd(member.facts) {
+            && match member.report.is_etcd {
                 true => survivors.iter().all(is_connected),
                 false => has_synced && member.facts.inspection_error.is_empty(),
             }

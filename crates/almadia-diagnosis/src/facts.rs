@@ -3,13 +3,11 @@
 use almadia_proto::almadia_v1::{
     ClusterFacts, ClusterMember, ClusterResponse, FailureCause, LinkTest, MemberFacts,
 };
-use almadia_proto::internal::{failure_cause, link_failure_cause};
 
-use crate::metrics::samples;
+use crate::adapter::{is_running, link_cause, member_id};
+use crate::report::{HealthProblem, MemberReport};
 
 pub(crate) const ETCDCTL: &str = "etcdctl";
-
-const HAS_LEADER: &str = "etcd_server_has_leader";
 
 pub(crate) struct ClusterState<'a> {
     pub(crate) facts: &'a ClusterFacts,
@@ -19,7 +17,9 @@ pub(crate) struct ClusterState<'a> {
 }
 
 pub(crate) struct MemberState<'a> {
+    /// Its text is only for quoting. What the text means is in `report`.
     pub(crate) facts: &'a MemberFacts,
+    pub(crate) report: MemberReport,
     /// 0 if unknown.
     pub(crate) id: u64,
     /// The name, or else the endpoint or the ID.
@@ -51,23 +51,6 @@ pub fn failure_tolerance(facts: &ClusterFacts) -> Option<usize> {
     voters.count().checked_sub(cluster.survivors_needed())
 }
 
-/// Returns whether a started member has provided any of these facts.
-pub fn is_running(facts: &MemberFacts) -> bool {
-    facts.health.is_some() || facts.status.is_some() || samples(facts, HAS_LEADER).next().is_some()
-}
-
-/// Returns the ID that the member at an endpoint has reported.
-pub fn member_id(facts: &MemberFacts) -> Option<u64> {
-    let health = facts
-        .health
-        .as_ref()
-        .map(|health| health.member_id)
-        .filter(|id| *id != 0);
-    health
-        .or_else(|| Some(facts.status.as_ref()?.header?.member_id))
-        .or_else(|| u64::from_str_radix(samples(facts, "etcd_server_id").next()?.label(), 16).ok())
-}
-
 /// Returns the ID of the cluster that the member at an endpoint has reported.
 pub fn cluster_id(facts: &MemberFacts) -> Option<u64> {
     Some(facts.status.as_ref()?.header?.cluster_id)
@@ -88,38 +71,6 @@ pub fn serving_members(facts: &ClusterFacts) -> Vec<&MemberFacts> {
     let serving =
         members.filter(|member| member.votes && is_running(member.facts) && member.facts.error.is_empty());
     serving.map(|member| member.facts).collect()
-}
-
-/// Without metrics, as behind etcd's `--listen-client-http-urls`, etcd is what has none of Almadia's services.
-pub(crate) fn is_etcd(facts: &MemberFacts) -> bool {
-    match facts.metrics.is_empty() {
-        true => facts.status.is_some() && facts.health.is_none() && facts.slow_requests.is_none(),
-        false => samples(facts, "etcd_server_go_version").next().is_some(),
-    }
-}
-
-pub(crate) fn error_cause(facts: &MemberFacts) -> FailureCause {
-    recorded_cause(facts.error_cause(), &facts.error)
-}
-
-pub(crate) fn inspection_error_cause(facts: &MemberFacts) -> FailureCause {
-    recorded_cause(facts.inspection_error_cause(), &facts.inspection_error)
-}
-
-/// Returns why the link to the member named `peer` has failed.
-pub(crate) fn link_cause(link: &LinkTest, peer: &str) -> FailureCause {
-    match link.error_cause() {
-        FailureCause::Unspecified => link_failure_cause(&link.error, peer),
-        cause => cause,
-    }
-}
-
-/// Falls back to the message for the facts of an earlier release.
-fn recorded_cause(cause: FailureCause, message: &str) -> FailureCause {
-    match cause {
-        FailureCause::Unspecified => failure_cause(message),
-        cause => cause,
-    }
 }
 
 fn quorum_of(voter_count: usize) -> usize {
@@ -149,7 +100,7 @@ impl<'a> ClusterState<'a> {
     }
 
     pub(crate) fn etcd_members(&self) -> impl Iterator<Item = &MemberState<'a>> {
-        self.members().filter(|member| is_etcd(member.facts))
+        self.members().filter(|member| member.report.is_etcd)
     }
 
     pub(crate) fn is_etcd(&self) -> bool {
@@ -180,8 +131,7 @@ impl<'a> ClusterState<'a> {
     }
 
     pub(crate) fn leader(&self) -> Option<&MemberState<'a>> {
-        self.members()
-            .find(|member| member.is_set("etcd_server_is_leader") && member.is_set(HAS_LEADER))
+        self.members().find(|member| member.report.raft.is_leader)
     }
 
     pub(crate) fn leader_view(&self) -> Option<&ClusterResponse> {
@@ -195,7 +145,7 @@ impl<'a> ClusterState<'a> {
         match self.leader_view() {
             Some(view) => view.members.iter().filter(|member| member.votes).count(),
             None if self.is_listed() => self.members().filter(|member| member.votes).count(),
-            None => self.highest("almadia_cluster_voters").unwrap_or(0.0) as usize,
+            None => self.highest(|report| report.raft.voter_count).unwrap_or(0.0) as usize,
         }
     }
 
@@ -217,10 +167,10 @@ impl<'a> ClusterState<'a> {
         )
     }
 
-    /// Returns the highest value of a metric on any member.
-    pub(crate) fn highest(&self, name: &str) -> Option<f64> {
+    /// Returns the highest value that any member reports.
+    pub(crate) fn highest(&self, value: impl Fn(&MemberReport) -> Option<f64>) -> Option<f64> {
         self.members()
-            .filter_map(|member| member.metric(name))
+            .filter_map(|member| value(&member.report))
             .reduce(f64::max)
     }
 
@@ -231,7 +181,7 @@ impl<'a> ClusterState<'a> {
 
 impl<'a> MemberState<'a> {
     fn new(cluster: &ClusterFacts, facts: &'a MemberFacts) -> Self {
-        let listed = facts.member.as_ref();
+        let (listed, report) = (facts.member.as_ref(), MemberReport::new(facts));
         let id = listed.map(|member| member.id).or(member_id(facts)).unwrap_or(0);
         let mut names = listed
             .map(|member| &member.name)
@@ -246,33 +196,14 @@ impl<'a> MemberState<'a> {
                 .find(|name| !name.is_empty())
                 .cloned()
                 .unwrap_or_else(|| format!("{id:x}")),
-            presence: presence(cluster, facts, id, seen),
+            presence: presence(cluster, facts, report.error_cause, id, seen),
+            report,
             votes: listed.is_some_and(|member| seen.map_or(!member.is_learner, |seen| seen.votes)),
         }
     }
 
-    pub(crate) fn metric(&self, name: &str) -> Option<f64> {
-        samples(self.facts, name).next().map(|sample| sample.value)
-    }
-
-    pub(crate) fn is_set(&self, name: &str) -> bool {
-        self.metric(name).is_some_and(|value| value > 0.0)
-    }
-
     pub(crate) fn has_leader(&self) -> Option<bool> {
-        let status = self.facts.status.as_ref().map(|status| status.leader != 0);
-        self.metric(HAS_LEADER).map(|value| value > 0.0).or(status)
-    }
-
-    /// Returns the name of the member's health problem.
-    pub(crate) fn health_problem(&self) -> Option<&'a str> {
-        let mut metrics = samples(self.facts, "almadia_health_problem");
-        match &self.facts.health {
-            Some(health) => Some(health.problem.as_str()).filter(|problem| !problem.is_empty()),
-            None => metrics
-                .find(|sample| sample.value > 0.0)
-                .map(|sample| sample.label()),
-        }
+        self.report.raft.has_leader
     }
 
     /// Returns the result of the read test: empty after a success, and `None` without a test.
@@ -290,18 +221,8 @@ impl<'a> MemberState<'a> {
         !self.facts.limits.is_empty()
     }
 
-    /// Returns the names of the active alarms. etcd's status lists them as `memberID:1 alarm:NOSPACE`.
-    pub(crate) fn alarms(&self) -> impl Iterator<Item = &'a str> {
-        let errors = self.facts.status.iter().flat_map(|status| &status.errors);
-        let metrics = samples(self.facts, "etcd_debugging_server_alarms").filter(|alarm| alarm.value > 0.0);
-        let listed = errors
-            .filter(|_| is_etcd(self.facts))
-            .filter_map(|error| Some(error.split_once("alarm:")?.1.trim()));
-        metrics.map(|alarm| alarm.label_of("alarm_type")).chain(listed)
-    }
-
     pub(crate) fn has_lost_files(&self) -> bool {
-        self.health_problem() == Some("files_lost")
+        self.report.storage.problem == Some(HealthProblem::FilesLost)
     }
 
     /// Whether the member can acknowledge a write, as far as is known.
@@ -319,11 +240,17 @@ impl<'a> MemberState<'a> {
     }
 }
 
-fn presence(cluster: &ClusterFacts, facts: &MemberFacts, id: u64, seen: Option<&ClusterMember>) -> Presence {
+fn presence(
+    cluster: &ClusterFacts,
+    facts: &MemberFacts,
+    cause: FailureCause,
+    id: u64,
+    seen: Option<&ClusterMember>,
+) -> Presence {
     let links = cluster.members.iter().flat_map(|peer| &peer.links);
     let links = Vec::from_iter(links.filter(|link| link.peer_id == id));
     let name = facts.member.as_ref().map_or("", |member| &member.name);
-    let is_empty = error_cause(facts) == FailureCause::AwaitsAdmission
+    let is_empty = cause == FailureCause::AwaitsAdmission
         || links
             .iter()
             .any(|link| link_cause(link, name) == FailureCause::Replaced);
@@ -342,7 +269,7 @@ fn presence(cluster: &ClusterFacts, facts: &MemberFacts, id: u64, seen: Option<&
         Presence::Running
     } else if is_empty && has_started_before {
         Presence::Wiped
-    } else if is_empty || error_cause(facts) == FailureCause::Starting {
+    } else if is_empty || cause == FailureCause::Starting {
         Presence::Starting
     } else if is_reached {
         Presence::Running

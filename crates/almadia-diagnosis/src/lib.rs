@@ -3,13 +3,14 @@
 //! The facts are [`ClusterFacts`], which a client or a member collects. This crate does no I/O and reads no clock. A
 //! missing fact never causes a problem to be reported, so the rules also serve earlier releases and users other than root.
 
+mod adapter;
 mod can_stop;
 mod facts;
 mod finding;
-mod metrics;
+#[doc(hidden)]
+mod report;
 mod requests;
 mod rules;
-mod scrapes;
 #[cfg(test)]
 mod tests;
 pub mod text;
@@ -17,17 +18,18 @@ mod thresholds;
 
 use almadia_proto::almadia_v1::ClusterFacts;
 
+pub use adapter::{is_running, member_id, metric_samples};
 pub use can_stop::{StopVerdict, can_stop};
-pub use facts::{failure_tolerance, is_running, member_id};
+pub use facts::failure_tolerance;
 pub use finding::{Finding, Severity};
-pub use metrics::metric_samples;
 
 /// Items for Almadia's own crates, without a compatibility promise.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::adapter::{add_second_scrape, hide_prefixes, status_alarms};
     pub use crate::facts::{cluster_id, has_served, serving_members};
+    pub use crate::report::{Alarm, MemberReport, SizeReport};
     pub use crate::requests::{READ_TEST_KEY, READ_TEST_MAX, is_application_method};
-    pub use crate::scrapes::add_second_scrape;
     pub use crate::thresholds::SLOW_REQUEST;
 }
 

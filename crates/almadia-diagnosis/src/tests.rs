@@ -465,28 +465,19 @@ fn manual_has_a_counterpart_of_every_alert() {
 
 /// A misspelled or renamed metric would silently disable its rule.
 #[test]
-fn rules_read_only_exported_metrics() {
+fn adapter_reads_only_exported_metrics() {
     let exported = include_str!("../../../docs/operating/metric-names.txt");
-    let sources = [
-        include_str!("can_stop.rs"),
-        include_str!("facts.rs"),
-        include_str!("rules/backups.rs"),
-        include_str!("rules/clients.rs"),
-        include_str!("rules/limits.rs"),
-        include_str!("rules/members.rs"),
-        include_str!("rules/network.rs"),
-        include_str!("rules/storage.rs"),
-    ];
+    let sources = [include_str!("adapter/mod.rs"), include_str!("adapter/scrapes.rs")];
+    let only_etcd = ["etcd_server_go_version", "etcd_debugging_mvcc_db_compaction_last"];
     let literals = sources.iter().flat_map(|source| source.split(['"', '{']));
     for name in literals.filter(|text| {
         ["almadia_", "etcd_", "process_"]
             .iter()
             .any(|start| text.starts_with(start))
     }) {
-        // This one identifies etcd.
         assert_eq!(
-            exported.contains(name),
-            name != "etcd_server_go_version",
+            exported.contains(name.trim_end_matches("_sum").trim_end_matches("_count")),
+            !only_etcd.contains(&name),
             "{name}"
         );
     }

@@ -2,7 +2,6 @@
 //!
 //! The facts never include values or logs, and each member redacts its own settings.
 
-use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -123,21 +122,13 @@ fn remove_key_names(facts: &mut ClusterFacts) {
     if let Some(policy) = facts.retention.as_mut().and_then(|status| status.policy.as_mut()) {
         (policy.prefixes, policy.exclude_prefixes) = Default::default();
     }
-    // The samples of one quota must still match each other.
-    let mut numbers = BTreeMap::new();
+    almadia_diagnosis::internal::hide_prefixes(&mut facts.members);
     for member in &mut facts.members {
         if let Some(activity) = &mut member.activity {
             (activity.prefixes, activity.keys) = Default::default();
         }
         for request in member.slow_requests.iter_mut().flat_map(|slow| &mut slow.recent) {
             request.key.clear();
-        }
-        for line in &mut member.metrics {
-            if let Some((name, rest)) = line.split_once("{prefix=") {
-                let ((prefix, value), next) = (rest.rsplit_once("} ").unwrap_or_default(), numbers.len() + 1);
-                let number = numbers.entry(prefix.to_owned()).or_insert(next);
-                *line = format!("{name}{{prefix=\"(hidden {number})\"}} {value}");
-            }
         }
     }
 }

@@ -2,8 +2,6 @@
 
 mod addressing;
 mod bundle;
-mod collect;
-mod observe;
 mod redaction;
 mod render;
 
@@ -12,6 +10,7 @@ use std::path::PathBuf;
 use almadia_diagnosis::Severity;
 
 use crate::cluster::Cluster;
+use crate::collector;
 use crate::error::{CommandError, EXIT_FAILED};
 use crate::file_argument::is_stdout;
 use crate::output::{Report, tell_line};
@@ -57,7 +56,7 @@ pub async fn run(
         Some(path) => (bundle::read(path)?, Vec::new()),
         None => {
             let cluster = connect()?;
-            (collect::facts(&cluster).await?, cluster.addresses().to_vec())
+            (collector::inspect(&cluster).await?, cluster.addresses().to_vec())
         }
     };
     if let Some(path) = &arguments.bundle {

@@ -3,14 +3,14 @@
 use crate::facts::{ClusterState, names};
 use crate::finding::Finding;
 use crate::finding::Severity::{Note, Problem, Warning};
+use crate::report::BACKUP_TASKS;
 use crate::text::{ago, duration};
 use crate::thresholds::BACKUP_AGE_SECONDS;
 
 pub(super) fn failing(cluster: &ClusterState<'_>) -> Option<Finding> {
-    ["create", "verify"].into_iter().find_map(|task| {
-        let last = |result| cluster.highest(&format!("almadia_backup_job_timestamp_seconds{{result=\"{result}\",task=\"{task}\"}}"));
-        let failed_at = last("failure")?;
-        (failed_at > last("success")?).then(|| {
+    BACKUP_TASKS.into_iter().enumerate().find_map(|(at, task)| {
+        let failed_at = cluster.highest(|report| report.backups.failed_at[at])?;
+        (failed_at > cluster.highest(|report| report.backups.succeeded_at[at])?).then(|| {
             Finding::new(Problem, "backup_failing", format!("the last 'backup {task}' failed {}", since(cluster, failed_at)))
                 .advise("read the last line of the job's log, correct its credentials or its destination, and run it again")
         })
@@ -19,8 +19,8 @@ pub(super) fn failing(cluster: &ClusterState<'_>) -> Option<Finding> {
 
 /// A member forgets its backups when it restarts, so only the time since the last restart is known to have none.
 pub(super) fn age(cluster: &ClusterState<'_>) -> Option<Finding> {
-    let taken_at = cluster.highest("almadia_last_backup_timestamp_seconds")?;
-    let started_at = cluster.highest("process_start_time_seconds")?;
+    let taken_at = cluster.highest(|report| report.backups.taken_at)?;
+    let started_at = cluster.highest(|report| report.process.started_at)?;
     let last = match taken_at > 0.0 {
         true => format!("the last backup was taken {}", since(cluster, taken_at)),
         false => format!(

@@ -9,7 +9,6 @@ use almadia_proto::quota_preset::KUBERNETES_PREFIX;
 use crate::facts::{ClusterState, MemberState, names};
 use crate::finding::Finding;
 use crate::finding::Severity::{Note, Problem, Warning};
-use crate::metrics::samples;
 use crate::text::shell_word;
 use crate::thresholds::{
     HEAVY_BYTES_PER_SECOND, HEAVY_WRITES_PER_SECOND, PREFIX_QUOTA_SHARE, QUEUED_PROPOSALS,
@@ -72,7 +71,7 @@ pub(super) fn busiest_client(cluster: &ClusterState<'_>) -> Option<Finding> {
             shell_word(prefix)
         )),
     );
-    let finding = match cluster.highest("almadia_proposals_queued") {
+    let finding = match cluster.highest(|report| report.raft.queued_proposals) {
         Some(queued) if queued >= QUEUED_PROPOSALS => Finding::new(
             Problem,
             "overload",
@@ -123,26 +122,16 @@ fn limits_only_the_flood(
 }
 
 pub(super) fn prefix_quota(cluster: &ClusterState<'_>) -> Option<Finding> {
-    let member = cluster.leader()?;
-    let kinds = [
-        ("bytes", "almadia_quota_limit_bytes"),
-        ("keys", "almadia_quota_limit_keys"),
-    ];
-    let shares = kinds.into_iter().flat_map(|(unit, name)| {
-        samples(member.facts, name)
-            .filter(|limit| limit.value > 0.0)
-            .filter_map(move |limit| {
-                let used = member.metric(&format!("almadia_quota_used_{unit}{}", limit.labels))?;
-                Some((used / limit.value, limit, unit))
-            })
-    });
-    let (share, limit, unit) = shares.max_by(|one, other| one.0.total_cmp(&other.0))?;
+    let quotas = cluster.leader()?.report.prefix_quotas.iter();
+    let shares = quotas.map(|quota| (quota.used / quota.limit, quota));
+    let (share, quota) = shares.max_by(|one, other| one.0.total_cmp(&other.0))?;
     (share >= PREFIX_QUOTA_SHARE).then(|| {
         let message = format!(
-            "the prefix \"{}\" uses {:.0} % of its quota of {} {unit}",
-            limit.label(),
+            "the prefix \"{}\" uses {:.0} % of its quota of {} {}",
+            quota.prefix,
             share * 100.0,
-            limit.value
+            quota.limit,
+            quota.unit
         );
         Finding::new(
             if share >= 1.0 { Problem } else { Warning },
@@ -155,7 +144,7 @@ pub(super) fn prefix_quota(cluster: &ClusterState<'_>) -> Option<Finding> {
 }
 
 pub(super) fn slow_watcher(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    let lag = member.metric("almadia_watcher_lag_revisions")?;
+    let lag = member.report.watcher_lag_revisions?;
     (lag >= WATCHER_LAG_REVISIONS).then(|| {
         member
             .finding(

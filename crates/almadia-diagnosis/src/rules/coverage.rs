@@ -1,6 +1,6 @@
 //! Lists what was not checked, so that a missing fact is not taken for health.
 
-use crate::facts::{ClusterState, MemberState, is_etcd};
+use crate::facts::{ClusterState, MemberState};
 use crate::finding::Finding;
 use crate::finding::Severity::{Note, Warning};
 
@@ -15,7 +15,7 @@ pub(super) fn not_inspected(cluster: &ClusterState<'_>) -> Option<Finding> {
     };
     let has_failed = cluster
         .running()
-        .any(|member| !member.facts.inspection_error.is_empty() && !is_etcd(member.facts));
+        .any(|member| !member.facts.inspection_error.is_empty() && !member.report.is_etcd);
     let message = format!("{scope}not checked {}", groups.join("; "));
     (!groups.is_empty())
         .then(|| Finding::new(if has_failed { Warning } else { Note }, "not_inspected", message))
@@ -25,7 +25,7 @@ fn gaps(member: &MemberState<'_>) -> Option<String> {
     let (facts, host) = (member.facts, member.facts.host.as_ref());
     let checks = [
         ("reads", member.read_error().is_some()),
-        ("metrics", !facts.metrics.is_empty()),
+        ("metrics", member.report.has_metrics),
         ("failed requests", facts.symptom_window_ms > 0),
         ("clients' handshakes, the log", member.has_full_report()),
         (
@@ -49,7 +49,7 @@ fn gaps(member: &MemberState<'_>) -> Option<String> {
     .join(", ");
     match &*facts.inspection_error {
         _ if gaps.is_empty() => None,
-        _ if is_etcd(facts) => Some(format!("{gaps} (etcd runs no tests)")),
+        _ if member.report.is_etcd => Some(format!("{gaps} (etcd runs no tests)")),
         "" => Some(gaps),
         reason => Some(format!("{gaps} ({reason})")),
     }

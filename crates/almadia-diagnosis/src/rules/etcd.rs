@@ -7,6 +7,7 @@ use almadia_metrics::format_size;
 use crate::facts::{ClusterState, ETCDCTL, MemberState};
 use crate::finding::Finding;
 use crate::finding::Severity::{Problem, Warning};
+use crate::report::{Alarm, SlowOperations};
 use crate::text::duration;
 use crate::thresholds::{
     ELECTION_COUNT, ELECTION_WINDOW_MINUTES, LIMIT_SHARE, SLOW_ROUND_TRIP_MS, SLOW_SYNC_MS,
@@ -27,30 +28,19 @@ const SLOW_SYNC_SHARE: f64 = 0.01;
 const SLOW_SYNCS_MIN: f64 = 3.0;
 
 /// The sizes of a member's database in bytes. The quota applies to the whole file.
-pub(super) struct DatabaseSize {
-    pub(super) file: f64,
+struct DatabaseSize {
+    file: f64,
     in_use: f64,
-    pub(super) quota: Option<f64>,
+    quota: Option<f64>,
 }
 
 impl DatabaseSize {
-    pub(super) fn of(member: &MemberState<'_>) -> Option<Self> {
-        let status = member.facts.status.as_ref();
-        let read = |name, field: Option<i64>| member.metric(name).or(field.map(|bytes| bytes as f64));
-        let quota = read(
-            "etcd_server_quota_backend_bytes",
-            status.map(|status| status.db_size_quota),
-        );
+    fn of(member: &MemberState<'_>) -> Option<Self> {
+        let bytes = member.report.bytes;
         Some(Self {
-            file: read(
-                "etcd_mvcc_db_total_size_in_bytes",
-                status.map(|status| status.db_size),
-            )?,
-            in_use: read(
-                "etcd_mvcc_db_total_size_in_use_in_bytes",
-                status.map(|status| status.db_size_in_use),
-            )?,
-            quota: quota.filter(|bytes| *bytes > 0.0),
+            file: bytes.database?,
+            in_use: bytes.in_use?,
+            quota: bytes.quota.filter(|bytes| *bytes > 0.0),
         })
     }
 
@@ -66,8 +56,7 @@ impl DatabaseSize {
 pub(super) fn no_space(cluster: &ClusterState<'_>) -> Option<Finding> {
     cluster
         .etcd_members()
-        .flat_map(MemberState::alarms)
-        .find(|alarm| *alarm == "NOSPACE")?;
+        .find(|member| member.report.alarms.contains(&Alarm::NoSpace))?;
     let (member, size) = largest(cluster)?;
     let message = format!(
         "the alarm NOSPACE is active, so puts are rejected: {} on {}",
@@ -76,7 +65,8 @@ pub(super) fn no_space(cluster: &ClusterState<'_>) -> Option<Finding> {
     );
     let finding = Finding::new(Problem, "quota_reached", message);
     let is_large = size.in_use > LIMIT_SHARE * size.quota.unwrap_or(size.file);
-    let finding = match revision(member).filter(|revision| is_large && Some(*revision) > compacted(member)) {
+    let storage = &member.report.storage;
+    let finding = match storage.revision.filter(|revision| is_large && Some(*revision) > storage.compacted_revision) {
         Some(revision) => finding
             .advise("compact, which discards the history, so save a snapshot first if you need it. If that frees too little, \
                      delete keys or raise --quota-backend-bytes. Each member pauses while it is defragmented")
@@ -109,12 +99,10 @@ pub(super) fn fragmented(cluster: &ClusterState<'_>) -> Option<Finding> {
 
 pub(super) fn no_compaction(cluster: &ClusterState<'_>) -> Option<Finding> {
     let (member, _) = largest(cluster)?;
-    let (compacted, last) = (
-        compacted(member)?,
-        member.metric("etcd_debugging_mvcc_db_compaction_last")?,
-    );
+    let storage = &member.report.storage;
+    let (compacted, last) = (storage.compacted_revision?, storage.compacted_at?);
     let (history, age) = (
-        revision(member)? - compacted,
+        storage.revision? - compacted,
         uptime(cluster, member)?.min(cluster.now_seconds() - last),
     );
     (history >= HISTORY_REVISIONS && (compacted == 0.0 || age > COMPACTION_AGE_SECONDS)).then(|| {
@@ -125,9 +113,8 @@ pub(super) fn no_compaction(cluster: &ClusterState<'_>) -> Option<Finding> {
 
 /// etcd syncs only for writes, so an idle member has just the histograms since its start.
 pub(super) fn slow_disk(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    let since_start = |histogram: &str, seconds: f64, what: &str| {
-        let count = member.metric(&format!("{histogram}_count"))?;
-        let slow = count - member.metric(&format!("{histogram}_bucket{{le=\"{seconds}\"}}"))?;
+    let since_start = |operations: Option<SlowOperations>, what: &str| {
+        let SlowOperations { slow, count, seconds } = operations?;
         let predicate = format!(
             "has had a slow disk: {slow} of {count} {what} since its start took more than {seconds} s"
         );
@@ -138,8 +125,8 @@ pub(super) fn slow_disk(_: &ClusterState<'_>, member: &MemberState<'_>) -> Optio
         Some(ms) if ms > SLOW_SYNC_MS => {
             member.fault("slow_disk", format!("has a slow disk: a WAL sync takes {ms} ms"))
         }
-        _ => since_start("etcd_disk_wal_fsync_duration_seconds", 0.128, "WAL syncs")
-            .or_else(|| since_start("etcd_disk_backend_commit_duration_seconds", 0.256, "commits"))?,
+        _ => since_start(member.report.storage.slow_syncs, "WAL syncs")
+            .or_else(|| since_start(member.report.storage.slow_commits, "commits"))?,
     };
     Some(finding.advise("look for other writers, an IOPS limit or a failing device (iostat -x, dmesg)"))
 }
@@ -147,13 +134,7 @@ pub(super) fn slow_disk(_: &ClusterState<'_>, member: &MemberState<'_>) -> Optio
 /// etcd probes its peers too rarely for two scrapes to differ.
 pub(super) fn slow_links(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
     let slow = Vec::from_iter(cluster.running().filter_map(|peer| {
-        let part = |part| {
-            member.metric(&format!(
-                "etcd_network_peer_round_trip_time_seconds{part}{{To=\"{:x}\"}}",
-                peer.id
-            ))
-        };
-        let ms = (part("_sum")? / part("_count")? * 1000.0) as u64;
+        let ms = *member.report.raft.round_trip_ms.get(&peer.id)?;
         (ms > SLOW_ROUND_TRIP_MS).then(|| format!("{ms} ms to {}", peer.name))
     }));
     (!slow.is_empty()).then(|| {
@@ -167,10 +148,7 @@ pub(super) fn slow_links(cluster: &ClusterState<'_>, member: &MemberState<'_>) -
 pub(super) fn frequent_elections(cluster: &ClusterState<'_>) -> Option<Finding> {
     let findings = cluster.etcd_members().filter_map(|member| {
         // The first leader that a member learns of is no change.
-        let (count, seconds) = (
-            member.metric("etcd_server_leader_changes_seen_total")? - 1.0,
-            uptime(cluster, member)?,
-        );
+        let (count, seconds) = (member.report.raft.leader_count? - 1.0, uptime(cluster, member)?);
         let per_window = count / seconds * 60.0 * ELECTION_WINDOW_MINUTES as f64;
         let severity = if per_window >= ELECTION_COUNT as f64 {
             Problem
@@ -190,7 +168,7 @@ pub(super) fn frequent_elections(cluster: &ClusterState<'_>) -> Option<Finding> 
 }
 
 pub(super) fn slow_watchers(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    let count = member.metric("etcd_debugging_mvcc_slow_watcher_total")?;
+    let count = member.report.slow_watcher_count?;
     (count > 0.0).then(|| {
         member
             .finding(
@@ -224,16 +202,6 @@ fn largest<'a>(cluster: &'a ClusterState<'a>) -> Option<(&'a MemberState<'a>, Da
     sizes.max_by(|(_, one), (_, other)| one.file.total_cmp(&other.file))
 }
 
-fn revision(member: &MemberState<'_>) -> Option<f64> {
-    let metric = member.metric("etcd_debugging_mvcc_current_revision");
-    metric.or_else(|| Some(member.facts.status.as_ref()?.header?.revision as f64))
-}
-
-/// The metric is -1 before the first compaction.
-fn compacted(member: &MemberState<'_>) -> Option<f64> {
-    Some(member.metric("etcd_debugging_mvcc_compact_revision")?.max(0.0))
-}
-
 fn uptime(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<f64> {
-    Some(cluster.now_seconds() - member.metric("process_start_time_seconds")?)
+    Some(cluster.now_seconds() - member.report.process.started_at?)
 }

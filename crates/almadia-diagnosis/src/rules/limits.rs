@@ -2,7 +2,7 @@
 
 use almadia_metrics::format_size;
 
-use crate::facts::{ClusterState, MemberState, is_etcd};
+use crate::facts::{ClusterState, MemberState};
 use crate::finding::Finding;
 use crate::finding::Severity::Warning;
 use crate::thresholds::LIMIT_SHARE;
@@ -11,24 +11,22 @@ use crate::thresholds::LIMIT_SHARE;
 const AMPLE_BYTES: f64 = (10_u64 << 30) as f64;
 
 pub(super) fn near(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    let metrics = |used, max| member.metric(used).zip(member.metric(max));
-    let ample = member
-        .metric("almadia_data_files_bytes")
-        .unwrap_or(0.0)
-        .max(AMPLE_BYTES);
-    let volume = |free, size| {
-        metrics(free, size)
+    let (report, bytes) = (&member.report, member.report.bytes);
+    let ample = bytes.data_files.unwrap_or(0.0).max(AMPLE_BYTES);
+    let volume = |free: Option<f64>, size: Option<f64>| {
+        free.zip(size)
             .filter(|(free, _)| *free < ample)
             .map(|(free, size)| (size - free, size))
     };
-    let data = volume("almadia_disk_free_bytes", "almadia_disk_bytes");
-    let wal = volume("almadia_wal_disk_free_bytes", "almadia_wal_disk_bytes");
-    let quota = match is_etcd(member.facts) {
-        true => super::etcd::DatabaseSize::of(member).and_then(|size| Some((size.file, size.quota?))),
-        false => metrics("almadia_live_bytes", "etcd_server_quota_backend_bytes"),
+    let data = volume(bytes.data_volume_free, bytes.data_volume);
+    let wal = volume(bytes.wal_volume_free, bytes.wal_volume);
+    let counted = if report.is_etcd {
+        bytes.database
+    } else {
+        bytes.live
     };
     let sizes = [
-        ("--quota-backend-bytes", quota),
+        ("--quota-backend-bytes", counted.zip(bytes.quota)),
         ("its data volume", data),
         ("its WAL volume", wal.filter(|_| wal != data)),
     ];
@@ -37,7 +35,7 @@ pub(super) fn near(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Fin
         .limits
         .iter()
         .map(|limit| (&*limit.name, Some((limit.used as f64, limit.max as f64))));
-    let counts = counts.chain([("open files", metrics("process_open_fds", "process_max_fds"))]);
+    let counts = counts.chain([("open files", report.process.open_files)]);
     let mut near = Vec::from_iter(counts.filter_map(|usage| describe(usage, |count| count.to_string())));
     near.extend(sizes.into_iter().filter_map(|usage| describe(usage, format_size)));
     (!near.is_empty()).then(|| {

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::facts::{
-    ClusterState, MemberState, Presence, cluster_id, error_cause, is_etcd, link_cause, names,
-};
+use crate::adapter::link_cause;
+use crate::facts::{ClusterState, MemberState, Presence, cluster_id, names};
 use crate::finding::Finding;
 use crate::finding::Severity::{Problem, Warning};
-use crate::metrics::samples;
 use crate::text::shell_word;
 use crate::thresholds::LAG_ENTRIES;
 use almadia_proto::almadia_v1::FailureCause;
@@ -96,7 +94,7 @@ pub(super) fn down(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Opti
     let by_peer = link.map(|(peer, link)| format!("{peer} reports: {}", link.error));
     let own = Some(member.facts.error.clone()).filter(|error| !error.is_empty());
     let evidence = Vec::from_iter(own.into_iter().chain(by_peer)).join("; ");
-    let advice = if error_cause(member.facts) == FailureCause::Tls
+    let advice = if member.report.error_cause == FailureCause::Tls
         || link.is_some_and(|(_, link)| link_cause(link, &member.name) == FailureCause::Tls)
     {
         "check the certificates and TLS settings at both ends"
@@ -143,9 +141,7 @@ pub(super) fn endpoint_unreachable(cluster: &ClusterState<'_>, member: &MemberSt
 }
 
 pub(super) fn lagging(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    let lag = cluster
-        .leader()?
-        .metric(&format!("almadia_peer_lag_entries{{To=\"{:x}\"}}", member.id))?;
+    let lag = *cluster.leader()?.report.raft.lag_entries.get(&member.id)?;
     (lag > LAG_ENTRIES && member.is_working()).then(|| {
         member
             .fault(
@@ -158,11 +154,8 @@ pub(super) fn lagging(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> O
 
 pub(super) fn mixed_versions(cluster: &ClusterState<'_>) -> Option<Finding> {
     let groups = differences(cluster.running(), |member| {
-        if is_etcd(member.facts) {
-            return Some(member.facts.status.as_ref()?.version.clone());
-        }
-        let release = samples(member.facts, "almadia_build_info").next()?.label();
-        Some(match member.metric("almadia_max_cluster_version") {
+        let release = member.report.release.as_ref()?;
+        Some(match member.report.cluster_version_max {
             Some(version) => format!("{release} (up to cluster version {version})"),
             None => release.to_owned(),
         })
@@ -181,10 +174,7 @@ pub(super) fn mixed_versions(cluster: &ClusterState<'_>) -> Option<Finding> {
 }
 
 pub(super) fn size_differs(cluster: &ClusterState<'_>) -> Option<Finding> {
-    let (target, voters) = (
-        cluster.leader()?.metric("almadia_cluster_wished_size")?,
-        cluster.voter_count(),
-    );
+    let (target, voters) = (cluster.leader()?.report.raft.target_size?, cluster.voter_count());
     (target as usize != voters && !cluster.has_sole_voter()).then(|| {
         Finding::new(
             Warning,

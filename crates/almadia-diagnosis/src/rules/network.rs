@@ -2,28 +2,18 @@
 
 use almadia_proto::almadia_v1::{FailureCause, LinkTest};
 
-use crate::facts::{ClusterState, MemberState, Presence, is_running, link_cause, names};
+use crate::adapter::{is_running, link_cause};
+use crate::facts::{ClusterState, MemberState, Presence, names};
 use crate::finding::Finding;
 use crate::finding::Severity::{Problem, Warning};
-use crate::metrics::samples;
 use crate::text::{ago, duration};
 use crate::thresholds::{CERTIFICATE_DAYS, CLOCK_SKEW_SECONDS, SLOW_ROUND_TRIP_MS};
-
-const ISOLATED: &str = "almadia_isolated";
 
 /// Describes what is wrong with a link, given its tests from one or both ends.
 type LinkCheck = fn(&[&LinkTest]) -> Option<String>;
 
 pub(super) fn certificate_expiry(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    let expiries = samples(member.facts, "almadia_certificate_expiry_timestamp_seconds");
-    let presented = member
-        .facts
-        .certificate_expiry_seconds
-        .map(|seconds| ("server", seconds as f64));
-    let expiries = expiries
-        .map(|expiry| (expiry.label(), expiry.value))
-        .chain(presented);
-    let (purpose, expiry) = expiries.min_by(|one, other| one.1.total_cmp(&other.1))?;
+    let (purpose, expiry) = member.report.process.certificate_expiry.as_ref()?;
     let seconds = expiry - cluster.now_seconds();
     let ms = (seconds.abs() * 1000.0) as u64;
     if seconds < 0.0 {
@@ -63,7 +53,7 @@ pub(super) fn dns(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Optio
 }
 
 pub(super) fn isolated(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    member.is_set(ISOLATED).then(|| {
+    member.report.raft.is_isolated.then(|| {
         member
             .fault("isolated", "is isolated from peers by fault injection")
             .advise("reconnect it")
@@ -75,8 +65,8 @@ pub(super) fn broken_links(cluster: &ClusterState<'_>, member: &MemberState<'_>)
     let error: LinkCheck = |tests| Some(tests.iter().find(|test| !test.error.is_empty())?.error.clone());
     let is_left_out = member.has_leader() == Some(false)
         && cluster.has_leader()
-        && !member.is_set(ISOLATED)
-        && member.health_problem().is_none();
+        && !member.report.raft.is_isolated
+        && member.report.storage.problem.is_none();
     let (finding, is_tls) =
         blame_links(cluster, member, error, "cut_off", "is cut off from").or_else(|| {
             is_left_out.then(|| {
@@ -107,16 +97,12 @@ pub(super) fn slow_links(cluster: &ClusterState<'_>, member: &MemberState<'_>) -
 
 pub(super) fn clock_skew(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
     let leader = cluster.leader()?;
-    let skews = Vec::from_iter(samples(leader.facts, "almadia_peer_clock_skew_seconds"));
-    let is_leader_wrong = skews.len() > 1 && skews.iter().all(|skew| skew.value.abs() > CLOCK_SKEW_SECONDS);
-    let id = format!("{:x}", member.id);
+    let skews = &leader.report.raft.clock_skew_seconds;
+    let is_leader_wrong = skews.len() > 1 && skews.values().all(|skew| skew.abs() > CLOCK_SKEW_SECONDS);
     let (seconds, reference) = match is_leader_wrong {
-        true if member.id == leader.id => (-skews[0].value, "its peers"),
+        true if member.id == leader.id => (-skews.values().next()?, "its peers"),
         true => return None,
-        false => (
-            skews.iter().find(|skew| skew.label() == id)?.value,
-            leader.name.as_str(),
-        ),
+        false => (*skews.get(&member.id)?, leader.name.as_str()),
     };
     let direction = if seconds > 0.0 { "ahead of" } else { "behind" };
     (seconds.abs() > CLOCK_SKEW_SECONDS).then(|| {
@@ -173,7 +159,7 @@ fn bad_links<'a>(
     check: LinkCheck,
 ) -> Vec<(&'a MemberState<'a>, String)> {
     let should_connect = |end: &MemberState<'_>| {
-        end.presence == Presence::Running && !end.is_set(ISOLATED) && !end.has_lost_files()
+        end.presence == Presence::Running && !end.report.raft.is_isolated && !end.has_lost_files()
     };
     let links = cluster.members().filter_map(|peer| {
         let tests = Vec::from_iter(member.link_to(peer).into_iter().chain(peer.link_to(member)));

@@ -1,7 +1,5 @@
 //! Reports a lost quorum, elections, and how many failures the cluster can still bear.
 
-use std::collections::BTreeMap;
-
 use crate::facts::{ClusterState, Presence, names};
 use crate::finding::Finding;
 use crate::finding::Severity::{Note, Problem};
@@ -56,18 +54,10 @@ pub(super) fn no_leader(cluster: &ClusterState<'_>) -> Option<Finding> {
 /// Counts like the alert: the highest number of leader changes that one member has seen.
 pub(super) fn frequent_elections(cluster: &ClusterState<'_>) -> Option<Finding> {
     let seen = cluster.members().map(|member| {
-        let leaders = member
-            .facts
-            .events
-            .iter()
-            .rev()
-            .filter_map(|event| match event.kind.as_str() {
-                "leader" => Some((event.term, (event.age_ms, member.id))),
-                "follows" => Some((event.term, (event.age_ms, event.peer_id))),
-                _ => None,
-            });
+        let elections = member.report.raft.elections.iter();
+        let leaders = elections.map(|(age_ms, id)| (*age_ms, id.unwrap_or(member.id)));
         // The first leader that a member learns of is no change.
-        let changes = BTreeMap::from_iter(leaders).into_values().skip(1);
+        let changes = leaders.skip(1);
         Vec::from_iter(changes.filter(|(age_ms, _)| *age_ms <= ELECTION_WINDOW_MINUTES * 60_000))
     });
     let changes = seen

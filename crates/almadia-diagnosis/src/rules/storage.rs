@@ -5,7 +5,7 @@ use almadia_metrics::format_size;
 use crate::facts::{ClusterState, MemberState};
 use crate::finding::Finding;
 use crate::finding::Severity::{Problem, Warning};
-use crate::metrics::samples;
+use crate::report::{Alarm, HealthProblem};
 use crate::thresholds::{INDEX_SHARE, SLOW_SYNC_MS, SLOW_SYNC_WAIT_MS, STALLED_SYNC_MS};
 
 const LARGEST_PREFIXES: &str = "du --depth 3";
@@ -31,8 +31,9 @@ pub(super) fn disk_stalled(cluster: &ClusterState<'_>, member: &MemberState<'_>)
         .as_ref()
         .filter(|host| host.is_sync_pending)
         .and_then(|host| host.sync_ms);
-    let ms = unsynced_ms(member).max(pending.unwrap_or(0));
-    let is_stalled = member.health_problem() == Some("disk_stalled") || ms > STALLED_SYNC_MS;
+    let ms = member.report.storage.unsynced_ms.max(pending.unwrap_or(0));
+    let is_stalled =
+        member.report.storage.problem == Some(HealthProblem::DiskStalled) || ms > STALLED_SYNC_MS;
     (is_stalled && disk_full(cluster, member).is_none()).then(|| {
         member
             .fault("disk_stalled", format!("has a stalled disk: a sync has been pending for {ms} ms"))
@@ -42,7 +43,7 @@ pub(super) fn disk_stalled(cluster: &ClusterState<'_>, member: &MemberState<'_>)
 
 pub(super) fn slow_disk(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
     let health = member.facts.health.as_ref();
-    let waited_ms = health.map_or(unsynced_ms(member), |health| health.sync_latency_ms);
+    let waited_ms = health.map_or(member.report.storage.unsynced_ms, |health| health.sync_latency_ms);
     let waited = format!("a recent write waited {waited_ms} ms for its WAL sync");
     let test = member
         .facts
@@ -68,23 +69,14 @@ pub(super) fn slow_disk(cluster: &ClusterState<'_>, member: &MemberState<'_>) ->
 }
 
 pub(super) fn disk_full(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    let is_full = is_gate_closed(member, "disk")
-        || member
-            .facts
-            .health
-            .as_ref()
-            .is_some_and(|health| health.low_on_space)
-        || matches!(
-            member.health_problem(),
-            Some("disk_full" | "data_volume_full" | "low_on_space")
-        );
-    is_full.then(|| {
-        let evidence = sizes(member, &[
-            ("free", "almadia_disk_free_bytes"),
-            ("volume", "almadia_disk_bytes"),
-            ("data files", "almadia_data_files_bytes"),
-            ("WAL", "almadia_wal_bytes"),
-            ("free for the WAL", "almadia_wal_disk_free_bytes"),
+    let bytes = member.report.bytes;
+    member.report.storage.is_low_on_space.then(|| {
+        let evidence = sizes(&[
+            ("free", bytes.data_volume_free),
+            ("volume", bytes.data_volume),
+            ("data files", bytes.data_files),
+            ("WAL", bytes.wal),
+            ("free for the WAL", bytes.wal_volume_free),
         ]);
         member
             .fault("disk_full", format!("has a full or nearly full disk{evidence}"))
@@ -95,24 +87,15 @@ pub(super) fn disk_full(_: &ClusterState<'_>, member: &MemberState<'_>) -> Optio
 }
 
 pub(super) fn memory(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    let (index, budget) = ("almadia_store_index_bytes", "almadia_memory_budget_bytes");
-    let evidence = sizes(
-        member,
-        &[
-            ("index", index),
-            ("budget", budget),
-            ("process", "process_resident_memory_bytes"),
-        ],
-    );
-    let finding = if is_gate_closed(member, "memory")
-        || member
-            .facts
-            .health
-            .as_ref()
-            .is_some_and(|health| health.low_on_memory)
-    {
+    let bytes = member.report.bytes;
+    let evidence = sizes(&[
+        ("index", bytes.index),
+        ("budget", bytes.memory_budget),
+        ("process", bytes.resident_memory),
+    ]);
+    let finding = if member.report.storage.is_low_on_memory {
         member.fault("memory_full", format!("is low on memory{evidence}"))
-    } else if member.metric(index)? > INDEX_SHARE * member.metric(budget).filter(|bytes| *bytes > 0.0)? {
+    } else if bytes.index? > INDEX_SHARE * bytes.memory_budget.filter(|bytes| *bytes > 0.0)? {
         member.finding(
             Warning,
             "memory_filling_up",
@@ -126,14 +109,11 @@ pub(super) fn memory(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<F
 }
 
 pub(super) fn quota_reached(cluster: &ClusterState<'_>) -> Option<Finding> {
-    let member = cluster.members().find(|member| is_gate_closed(member, "quota"))?;
-    let evidence = sizes(
-        member,
-        &[
-            ("live data", "almadia_live_bytes"),
-            ("quota", "etcd_server_quota_backend_bytes"),
-        ],
-    );
+    let member = cluster
+        .members()
+        .find(|member| member.report.storage.is_at_quota)?;
+    let bytes = member.report.bytes;
+    let evidence = sizes(&[("live data", bytes.live), ("quota", bytes.quota)]);
     Some(
         Finding::new(
             Problem,
@@ -146,7 +126,7 @@ pub(super) fn quota_reached(cluster: &ClusterState<'_>) -> Option<Finding> {
 }
 
 pub(super) fn corruption(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    if member.is_set("almadia_diverged") {
+    if member.report.storage.has_diverged {
         let finding = member.fault(
             "diverged",
             "has data that differs from the majority's, and rejects clients",
@@ -155,7 +135,7 @@ pub(super) fn corruption(_: &ClusterState<'_>, member: &MemberState<'_>) -> Opti
             finding.advise("wait until it has repaired itself, and check its disk and memory (dmesg, SMART)"),
         );
     }
-    member.is_set("almadia_store_damaged").then(|| {
+    member.report.storage.is_damaged.then(|| {
         member
             .fault("segment_damaged", "has a corrupt block in a data file, which no peer has repaired")
             .advise("check the disk, and replace the member. If it is the only member, do not restart it, but restore a backup")
@@ -164,15 +144,10 @@ pub(super) fn corruption(_: &ClusterState<'_>, member: &MemberState<'_>) -> Opti
 
 /// Reports the health problems that have no rule of their own.
 pub(super) fn unhealthy(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    let problem = member.health_problem()?;
-    let description = member
-        .facts
-        .health
-        .as_ref()
-        .map_or(problem, |health| &health.description);
-    (!["files_lost", "disk_stalled", "low_on_memory"].contains(&problem)
-        && disk_full(cluster, member).is_none())
-    .then(|| {
+    let Some(HealthProblem::Other(description)) = &member.report.storage.problem else {
+        return None;
+    };
+    disk_full(cluster, member).is_none().then(|| {
         member
             .fault("unhealthy", format!("is unhealthy: {description}"))
             .advise("check the disk of --data-dir for I/O errors, a read-only mount or a throughput limit")
@@ -182,22 +157,21 @@ pub(super) fn unhealthy(cluster: &ClusterState<'_>, member: &MemberState<'_>) ->
 /// Reports an alarm that does not clear by itself.
 pub(super) fn alarm(cluster: &ClusterState<'_>) -> Option<Finding> {
     let is_automatic = |member: &MemberState<'_>| {
-        member.health_problem().is_some()
-            || member.is_set("almadia_diverged")
-            || samples(member.facts, "almadia_gate_closed").any(|gate| gate.value > 0.0)
+        let storage = &member.report.storage;
+        storage.problem.is_some() || storage.has_diverged || storage.rejects_puts
     };
     let members = cluster.members().filter(|member| !is_automatic(member));
-    let alarms = members.flat_map(MemberState::alarms);
+    let alarms = members.flat_map(|member| &member.report.alarms);
     let kind = alarms
-        .filter(|alarm| *alarm != "NOSPACE" || !cluster.is_etcd())
+        .filter(|alarm| **alarm != Alarm::NoSpace || !cluster.is_etcd())
         .min()?;
     let finding = Finding::new(
         Problem,
         "alarm",
-        format!("the alarm {kind} is active, so writes are rejected"),
+        format!("the alarm {} is active, so writes are rejected", kind.name()),
     );
     Some(match kind {
-        "NOSPACE" => finding
+        Alarm::NoSpace => finding
             .advise("clear it when there is enough space")
             .run("alarm disarm"),
         _ => finding
@@ -206,24 +180,11 @@ pub(super) fn alarm(cluster: &ClusterState<'_>) -> Option<Finding> {
     })
 }
 
-fn unsynced_ms(member: &MemberState<'_>) -> u64 {
-    let metric = member.metric("almadia_wal_unsynced_age_seconds").unwrap_or(0.0);
-    member
-        .facts
-        .health
-        .as_ref()
-        .map_or((metric * 1000.0) as u64, |health| health.unsynced_age_ms)
-}
-
-fn is_gate_closed(member: &MemberState<'_>, reason: &str) -> bool {
-    member.is_set(&format!("almadia_gate_closed{{reason=\"{reason}\"}}"))
-}
-
-/// Formats the known ones of these metrics as evidence.
-fn sizes(member: &MemberState<'_>, metrics: &[(&str, &str)]) -> String {
+/// Formats the known ones of these sizes as evidence.
+fn sizes(labeled: &[(&str, Option<f64>)]) -> String {
     let size =
-        |(label, name): &(&str, &str)| Some(format!("{label} {}", format_size(member.metric(name)? as i64)));
-    match Vec::from_iter(metrics.iter().filter_map(size)).join(", ") {
+        |&(label, bytes): &(&str, Option<f64>)| Some(format!("{label} {}", format_size(bytes? as i64)));
+    match Vec::from_iter(labeled.iter().filter_map(size)).join(", ") {
         text if text.is_empty() => text,
         text => format!(": {text}"),
     }

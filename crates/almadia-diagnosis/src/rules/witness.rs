@@ -3,23 +3,9 @@
 use crate::facts::{ClusterState, MemberState};
 use crate::finding::Finding;
 use crate::finding::Severity::{Note, Problem, Warning};
-use crate::metrics::samples;
-
-const DEGRADED: &str = "degraded";
-const WAITING: &str = "waiting";
+use crate::report::WitnessState::{self, Degraded, NoFailover, Protected, Unused, Waiting};
 
 impl<'a> MemberState<'a> {
-    /// Returns the name of the witness's state, or `None` without `--witness`.
-    fn witness_state(&self) -> Option<&'a str> {
-        let mut metrics = samples(self.facts, "almadia_witness_state");
-        match &self.facts.health {
-            Some(health) => Some(health.witness_state.as_str()).filter(|state| !state.is_empty()),
-            None => metrics
-                .find(|sample| sample.value > 0.0)
-                .map(|sample| sample.label()),
-        }
-    }
-
     /// Without a login there are only metrics, which have no description.
     fn witness_description_or(&self, fallback: &'a str) -> &'a str {
         self.facts
@@ -31,14 +17,13 @@ impl<'a> MemberState<'a> {
 
 impl<'a> ClusterState<'a> {
     /// Returns the first member that reports this state of the witness.
-    fn reporting(&self, state: &str) -> Option<&MemberState<'a>> {
-        self.members()
-            .find(|member| member.witness_state() == Some(state))
+    fn reporting(&self, state: WitnessState) -> Option<&MemberState<'a>> {
+        self.members().find(|member| member.report.witness == Some(state))
     }
 
     /// Whether one member of a pair has taken over. The member list then still shows two voters.
     pub(crate) fn has_sole_voter(&self) -> bool {
-        self.reporting(DEGRADED).or(self.reporting(WAITING)).is_some()
+        self.reporting(Degraded).or(self.reporting(Waiting)).is_some()
     }
 
     /// Returns how many voters must keep working: a quorum, or one that the witness lets take over.
@@ -48,13 +33,13 @@ impl<'a> ClusterState<'a> {
 
     /// One report suffices, because it covers the peer too. A read replica has no say.
     pub(crate) fn is_protected(&self) -> bool {
-        let mut states = self.members().filter_map(MemberState::witness_state);
-        self.reporting("protected").is_some() && states.all(|state| ["protected", "unused"].contains(&state))
+        let mut states = self.members().filter_map(|member| member.report.witness);
+        self.reporting(Protected).is_some() && states.all(|state| [Protected, Unused].contains(&state))
     }
 }
 
 pub(super) fn waiting(cluster: &ClusterState<'_>) -> Option<Finding> {
-    let member = cluster.reporting(WAITING)?;
+    let member = cluster.reporting(Waiting)?;
     let description = member.witness_description_or("waiting for its peer, which may have newer writes");
     Some(member.fault("witness_waiting", format!("is {description}")).advise(match cluster.has_leader() {
         true => "repair the network between the two members; this one then catches up by itself",
@@ -65,7 +50,7 @@ pub(super) fn waiting(cluster: &ClusterState<'_>) -> Option<Finding> {
 
 pub(super) fn degraded(cluster: &ClusterState<'_>) -> Option<Finding> {
     let description = cluster
-        .reporting(DEGRADED)?
+        .reporting(Degraded)?
         .witness_description_or("degraded: only the leader has the newest writes");
     Some(Finding::new(Problem, "witness_degraded", format!("the pair is {description}")).advise(
         "keep that member running, and start, reconnect or replace its peer, which regains its vote after catching up. \
@@ -76,7 +61,7 @@ pub(super) fn degraded(cluster: &ClusterState<'_>) -> Option<Finding> {
 pub(super) fn no_failover(cluster: &ClusterState<'_>) -> Option<Finding> {
     let members = cluster
         .members()
-        .filter(|member| member.witness_state() == Some("no_failover"));
+        .filter(|member| member.report.witness == Some(NoFailover));
     let descriptions =
         members.map(|member| member.witness_description_or("no failover: the members' logs have the reason"));
     let mut reasons = Vec::from_iter(descriptions.map(|text| text.trim_start_matches("no failover: ")));
@@ -98,9 +83,7 @@ pub(super) fn summary(cluster: &ClusterState<'_>) -> Option<Finding> {
             "the pair is protected: the witness lets either member take over",
         ));
     }
-    let member = cluster
-        .reporting("unused")
-        .filter(|_| cluster.voter_count() > 2)?;
+    let member = cluster.reporting(Unused).filter(|_| cluster.voter_count() > 2)?;
     let message = format!("the witness is {}", member.witness_description_or("unused"));
     Some(
         Finding::new(Warning, "witness_unused", message)

@@ -5,6 +5,8 @@ use super::latency::LatencyWindow;
 use crate::backend::{ApiBackend, Health};
 use crate::context::ServiceContext;
 use crate::proto::etcdserverpb::AlarmType;
+use almadia_diagnosis::internal::MemberReport;
+use almadia_diagnosis::metric_samples;
 use almadia_metrics::MetricsWriter;
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,12 +22,18 @@ pub(crate) fn offer<B: ApiBackend>(shared: &Arc<ServiceContext<B>>) {
     }));
 }
 
-fn figures<B: ApiBackend>(shared: &ServiceContext<B>, recent: &mut LatencyWindow) -> Value {
+/// Reports on this member without running a test. The API layer's metrics are left out, because they are many.
+pub(super) fn own_report<B: ApiBackend>(shared: &ServiceContext<B>) -> MemberReport {
     let mut metrics = MetricsWriter::default();
     shared.backend.write_metrics(&mut metrics);
     for source in &shared.config.sources.0 {
         source.write(&mut metrics);
     }
+    MemberReport::from_samples(metric_samples(&metrics.into_text()))
+}
+
+fn figures<B: ApiBackend>(shared: &ServiceContext<B>, recent: &mut LatencyWindow) -> Value {
+    let MemberReport { bytes, process, .. } = own_report(shared);
     let own = shared.backend.identity().member;
     let alarms: Vec<&str> = shared
         .backend
@@ -39,11 +47,11 @@ fn figures<B: ApiBackend>(shared: &ServiceContext<B>, recent: &mut LatencyWindow
         "alarms": alarms,
         "health": health(shared.backend.health()),
         "served": frame::served(shared, &recent.note(shared.metrics.latency())),
-        "memory_bytes": metrics.least("process_resident_memory_bytes"),
-        "disk_free_bytes": metrics.least("almadia_disk_free_bytes"),
-        "cpu_seconds": metrics.least("process_cpu_seconds_total"),
-        "started_at": metrics.least("process_start_time_seconds"),
-        "certificate_ends_at": metrics.least("almadia_certificate_expiry_timestamp_seconds"),
+        "memory_bytes": bytes.resident_memory,
+        "disk_free_bytes": bytes.data_volume_free,
+        "cpu_seconds": process.cpu_seconds,
+        "started_at": process.started_at,
+        "certificate_ends_at": process.certificate_expiry.map(|(_, at)| at),
     })
 }
 

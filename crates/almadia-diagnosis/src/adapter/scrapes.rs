@@ -7,8 +7,8 @@ use std::time::Duration;
 use almadia_proto::almadia_v1::{FailureCause, LinkTest, MemberFacts, Symptom, SymptomKind};
 use almadia_proto::message;
 
-use crate::facts::is_etcd;
-use crate::metrics::{MetricSample, samples};
+use super::is_etcd;
+use super::samples::{MetricSample, samples};
 use crate::requests::is_application_method;
 
 /// The counters of symptoms that gRPC's status codes do not show.

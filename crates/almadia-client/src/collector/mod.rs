@@ -1,7 +1,9 @@
-//! Collects the facts of all members within one and a half times `--timeout`.
+//! Collects the facts of members for `doctor`, `status` and `health`.
 //!
-//! Each member is asked directly. One also asks its peers, which covers members that only the cluster can reach. What a
-//! member cannot or may not report is read from its older services and from `/metrics`, which needs no login.
+//! Each member is asked directly, over one connection. For `doctor`, one also asks its peers, which covers members that
+//! only the cluster can reach, and what a member cannot or may not report is read from `/metrics`, which needs no login.
+
+mod observe;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -14,8 +16,8 @@ use almadia_proto::almadia_v1::member_health_client::MemberHealthClient;
 use almadia_proto::almadia_v1::retention_client::RetentionClient;
 use almadia_proto::almadia_v1::usage_client::UsageClient;
 use almadia_proto::almadia_v1::{
-    ClusterFacts, ClusterRequest, InspectRequest, MemberFacts, MemberHealthRequest, RetentionGetRequest,
-    SlowRequest, TopRequest,
+    ClusterFacts, ClusterRequest, ClusterResponse, InspectRequest, MemberFacts, MemberHealthRequest,
+    RetentionGetRequest, SlowRequest, TopRequest,
 };
 use almadia_proto::etcdserverpb::cluster_client::ClusterClient;
 use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -26,8 +28,9 @@ use futures_util::future::{join_all, select_ok};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Response, Status};
 
-use super::observe;
-use crate::cluster::Cluster;
+pub(crate) use self::observe::scrape;
+use crate::broadcast::EndpointResponse;
+use crate::cluster::{Cluster, RetryPolicy};
 use crate::dial::when_serving;
 use crate::error::CommandError;
 use crate::error_class::without_origin;
@@ -35,13 +38,26 @@ use crate::global::Address;
 use crate::login::{self, Connection};
 use crate::members::client_addresses;
 use crate::request_failure::{NO_RESPONSE, RequestFailure};
+use crate::retention::shortest_reach;
 use crate::{broadcast, startup_probe};
 
 /// A longer response is discarded. It may have the metrics of all members.
-pub(super) const RESPONSE_BYTES_MAX: usize = 32 << 20;
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// A member that is cut off would wait for the leader's view until the timeout.
 const LEADER_VIEW_MAX: Duration = Duration::from_secs(2);
+
+/// How much a member is asked. Each scope includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scope {
+    Health,
+    /// Slow requests and the reach of undo.
+    Summary,
+    /// All other facts, for which the member runs its tests.
+    Tests,
+    /// The facts of its peers.
+    Peers,
+}
 
 /// What one endpoint has reported: its own facts, and what it knows about the cluster.
 #[derive(Default)]
@@ -51,7 +67,8 @@ struct EndpointReport {
     listed: Vec<Member>,
 }
 
-pub(super) async fn facts(cluster: &Cluster) -> Result<ClusterFacts, CommandError> {
+/// Collects all facts of all members, within one and a half times `--timeout`.
+pub(crate) async fn inspect(cluster: &Cluster) -> Result<ClusterFacts, CommandError> {
     let (relay, listed) = discover(cluster).await?.unzip();
     let mut addresses = cluster.addresses().to_vec();
     for address in client_addresses(&listed.unwrap_or_default(), cluster.security()) {
@@ -61,12 +78,51 @@ pub(super) async fn facts(cluster: &Cluster) -> Result<ClusterFacts, CommandErro
     }
     let reports = addresses
         .iter()
-        .map(|address| examine(cluster, address, relay.as_ref() == Some(&address.authority)));
+        .map(|address| match relay.as_ref() == Some(&address.authority) {
+            true => examine(cluster, address, Scope::Peers),
+            false => examine(cluster, address, Scope::Tests),
+        });
     let mut facts = merge(cluster, join_all(reports).await);
     facts.time_ms = SystemTime::UNIX_EPOCH
         .elapsed()
         .map_or(0, |time| time.as_millis() as u64);
     Ok(facts)
+}
+
+/// Returns the facts of the endpoints that a command has asked, in their order. Only those that have responded are
+/// asked again, and what does not arrive within `limit` is left out.
+pub(crate) async fn complete<T>(
+    cluster: &Cluster,
+    asked: &[EndpointResponse<T>],
+    listed: &[Member],
+    scope: Scope,
+    limit: Duration,
+) -> ClusterFacts {
+    let reports = asked
+        .iter()
+        .map(async |EndpointResponse { address, answer, .. }| {
+            let mut report = match answer {
+                Ok(_) => ask(cluster, address, scope, limit).await.unwrap_or_default(),
+                Err(failure) => failed(failure.clone()),
+            };
+            report.own.endpoint.clone_from(&address.authority);
+            let is_own = |member: &&Member| belongs_to(cluster, &report.own, member);
+            report.own.member = listed.iter().find(is_own).cloned();
+            (report.own, report.cluster.retention)
+        });
+    let (members, reaches): (Vec<_>, Vec<_>) = join_all(reports).await.into_iter().unzip();
+    message!(ClusterFacts {
+        members,
+        retention: shortest_reach(reaches.into_iter().flatten())
+    })
+}
+
+/// Fetches the leader's view through any of the endpoints. Returns `None` for etcd.
+pub(crate) async fn leader_view(cluster: &Cluster) -> Option<ClusterResponse> {
+    let response = cluster.call(RetryPolicy::Freely, |channel| async move {
+        AdminClient::new(channel).cluster(ClusterRequest {}).await
+    });
+    Some(timeout(LEADER_VIEW_MAX, response).await.ok()?.ok()?.into_inner())
 }
 
 /// Returns the first endpoint that lists the members, and its list. Only a wrong password is an error.
@@ -99,27 +155,13 @@ async fn list(connection: Connection) -> Result<Response<Vec<Member>>, Status> {
     Ok(response.map(|response| response.members))
 }
 
-async fn examine(cluster: &Cluster, address: &Address, relays: bool) -> EndpointReport {
+async fn examine(cluster: &Cluster, address: &Address, scope: Scope) -> EndpointReport {
     let deadline = Instant::now() + cluster.timeout();
-    let ask = async {
-        let channel = tokio::select! {
-            channel = when_serving(address, cluster.timeout()) => channel?,
-            Some(reason) = startup_probe::why(address) => return Err(reason),
-        };
-        // Another login would wait for a quorum again.
-        let login = cluster.login().filter(|login| !login.is_pending());
-        let connection = login::connection(login.as_deref(), &channel).await;
-        let connection = connection.map_err(|status| RequestFailure::from(&status))?;
-        Ok(ask_services(cluster, connection, relays, deadline).await)
-    };
-    let (report, scrape) = tokio::join!(ask, observe::scrape(address, deadline));
-    let mut report = report.unwrap_or_else(|failure| EndpointReport {
-        own: message!(MemberFacts {
-            error: failure.message,
-            error_cause: failure.cause.into()
-        }),
-        ..EndpointReport::default()
-    });
+    let (report, scrape) = tokio::join!(
+        ask(cluster, address, scope, cluster.timeout()),
+        scrape(address, deadline)
+    );
+    let mut report = report.unwrap_or_else(failed);
     report.own.endpoint.clone_from(&address.authority);
     if report.own.symptom_window_ms == 0 {
         observe::complete(&mut report.own, address, scrape, deadline).await;
@@ -131,39 +173,71 @@ async fn examine(cluster: &Cluster, address: &Address, relays: bool) -> Endpoint
     report
 }
 
+fn failed(failure: RequestFailure) -> EndpointReport {
+    let mut report = EndpointReport::default();
+    (report.own.error, report.own.error_cause) = (failure.message, failure.cause.into());
+    report
+}
+
+async fn ask(
+    cluster: &Cluster,
+    address: &Address,
+    scope: Scope,
+    limit: Duration,
+) -> Result<EndpointReport, RequestFailure> {
+    let deadline = Instant::now() + limit;
+    let channel = tokio::select! {
+        channel = when_serving(address, limit) => channel?,
+        Some(reason) = startup_probe::why(address) => return Err(reason),
+    };
+    // Another login would wait for a quorum again.
+    let login = cluster.login().filter(|login| !login.is_pending());
+    let connection = login::connection(login.as_deref(), &channel).await;
+    let connection = connection.map_err(|status| RequestFailure::from(&status))?;
+    Ok(Box::pin(ask_services(cluster, connection, scope, deadline)).await)
+}
+
 async fn ask_services(
     cluster: &Cluster,
     connection: Connection,
-    peers: bool,
+    scope: Scope,
     deadline: Instant,
 ) -> EndpointReport {
     macro_rules! call {
-        ($client:ident.$method:ident($request:expr)) => {
+        ($scope:ident: $client:ident.$method:ident($request:expr)) => {
             until(deadline, async {
+                if scope < Scope::$scope {
+                    return Err(Status::cancelled("not requested"));
+                }
                 let mut client =
                     $client::new(connection.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
                 client.$method($request).await
             })
         };
     }
+    let peers = scope == Scope::Peers;
     let (inspected, status, health, activity, slow, retention, leader_view, listed) = tokio::join!(
-        call!(DiagnosisClient.inspect(message!(InspectRequest { peers }))),
-        call!(MaintenanceClient.status(StatusRequest {})),
-        call!(MemberHealthClient.get(MemberHealthRequest::default())),
-        call!(UsageClient.top(message!(TopRequest { limit: 10 }))),
-        call!(AdminClient.slow(SlowRequest {})),
-        call!(RetentionClient.get(message!(RetentionGetRequest { serializable: true }))),
-        timeout(LEADER_VIEW_MAX, call!(AdminClient.cluster(ClusterRequest {}))),
-        until(deadline, list(connection.clone())),
+        call!(Tests: DiagnosisClient.inspect(message!(InspectRequest { peers }))),
+        call!(Tests: MaintenanceClient.status(StatusRequest {})),
+        call!(Health: MemberHealthClient.get(MemberHealthRequest::default())),
+        call!(Tests: UsageClient.top(message!(TopRequest { limit: 10 }))),
+        call!(Summary: AdminClient.slow(SlowRequest {})),
+        call!(Summary: RetentionClient.get(message!(RetentionGetRequest { serializable: true }))),
+        timeout(
+            LEADER_VIEW_MAX,
+            call!(Tests: AdminClient.cluster(ClusterRequest {}))
+        ),
+        call!(Tests: ClusterClient.member_list(MemberListRequest::default())),
     );
     let mut report = EndpointReport {
-        listed: listed.unwrap_or_default(),
+        listed: listed.unwrap_or_default().members,
         ..EndpointReport::default()
     };
     match inspected {
         Ok(facts) => {
             (report.own, report.cluster) = (facts.members.first().cloned().unwrap_or_default(), facts)
         }
+        Err(_) if scope < Scope::Tests => report.own.health = health.ok(),
         Err(status) => {
             (report.own.health, report.own.activity) = (health.ok(), activity.ok());
             report.own.inspection_error = explain(cluster, &status).to_owned();
@@ -182,7 +256,7 @@ async fn ask_services(
     report
 }
 
-pub(super) async fn until<T>(
+async fn until<T>(
     deadline: Instant,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, Status> {
@@ -204,6 +278,18 @@ fn explain<'a>(cluster: &Cluster, status: &'a Status) -> &'a str {
         }
         _ => without_origin(status.message()),
     }
+}
+
+/// Returns a member's client address, which is empty if it has never started.
+fn advertised(cluster: &Cluster, member: &Member) -> String {
+    let address = client_addresses(std::slice::from_ref(member), cluster.security()).pop();
+    address.map(|address| address.authority).unwrap_or_default()
+}
+
+fn belongs_to(cluster: &Cluster, facts: &MemberFacts, member: &Member) -> bool {
+    member_id(facts).map_or(facts.endpoint == advertised(cluster, member), |id| {
+        id == member.id
+    })
 }
 
 /// Removes the reports of all clusters but the one with the most responding members, and returns their facts.
@@ -249,13 +335,9 @@ fn merge(cluster: &Cluster, mut reports: Vec<EndpointReport>) -> ClusterFacts {
         .unzip();
     let mut members = Vec::new();
     for member in listed {
-        let address = client_addresses(std::slice::from_ref(&member), cluster.security()).pop();
-        let endpoint = address.map(|address| address.authority).unwrap_or_default();
-        let is_own = |facts: &mut MemberFacts| {
-            member_id(facts).map_or(facts.endpoint == endpoint, |id| id == member.id)
-        };
+        let endpoint = advertised(cluster, &member);
         let own = direct
-            .extract_if(.., is_own)
+            .extract_if(.., |facts| belongs_to(cluster, facts, &member))
             .max_by_key(|facts| (is_running(facts), facts.endpoint == endpoint));
         let mut own = own.unwrap_or_else(|| message!(MemberFacts { endpoint }));
         let mut relayed = views.iter().flat_map(|view| &view.members);
@@ -279,7 +361,7 @@ fn merge(cluster: &Cluster, mut reports: Vec<EndpointReport>) -> ClusterFacts {
     message!(ClusterFacts {
         members,
         leader_view: leader_views.find(|view| !view.members.is_empty()),
-        retention: crate::retention::shortest_reach(views.iter().filter_map(|view| view.retention.clone())),
+        retention: shortest_reach(views.iter().filter_map(|view| view.retention.clone())),
     })
 }
 
@@ -307,9 +389,14 @@ mod tests {
             .unwrap()
             .connect_lazy();
         let connection = login::connection(None, &channel).await.unwrap();
-        let own = ask_services(&cluster, connection, false, Instant::now() + cluster.timeout())
-            .await
-            .own;
+        let own = ask_services(
+            &cluster,
+            connection,
+            Scope::Tests,
+            Instant::now() + cluster.timeout(),
+        )
+        .await
+        .own;
         assert!(own.inspection_error.starts_with("no login has succeeded"));
         assert_eq!(own.inspection_error_cause(), FailureCause::Timeout);
     }

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Code;
 
-use super::collect::{RESPONSE_BYTES_MAX, until};
+use super::{RESPONSE_BYTES_MAX, until};
 use crate::error_class::without_origin;
 use crate::global::Address;
 use crate::login::Connection;
@@ -26,7 +26,7 @@ const SCRAPE_INTERVAL: Duration = Duration::from_secs(2);
 /// When the metrics were read, and their samples.
 pub(super) type Scrape = (Instant, Vec<String>);
 
-pub(super) async fn scrape(address: &Address, deadline: Instant) -> Option<Scrape> {
+pub(crate) async fn scrape(address: &Address, deadline: Instant) -> Option<Scrape> {
     let response = timeout_at(
         deadline,
         startup_probe::get(address, "/metrics", RESPONSE_BYTES_MAX as u64),
@@ -34,6 +34,8 @@ pub(super) async fn scrape(address: &Address, deadline: Instant) -> Option<Scrap
     .await
     .ok()??;
     let (_, text) = response.split_once("\r\n\r\n")?;
+    // The last line may be cut.
+    let (text, _) = text.rsplit_once('\n')?;
     text.contains("# TYPE etcd_")
         .then(|| (Instant::now(), metric_samples(text)))
 }
