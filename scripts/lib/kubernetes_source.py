@@ -7,11 +7,11 @@ from pathlib import Path
 
 from lib.outcome import skip
 
-# The release from which the schema of almadia-kube is generated.
-VERSION = "v0.35.0"
+# The releases from which the schema of almadia-kube is generated, newest first. The older ones add what was removed.
+VERSIONS = ("v0.37.0", "v0.36.0", "v0.35.0")
 
 
-def module_directory(name: str, version: str = VERSION) -> Path:
+def module_directory(name: str, version: str) -> Path:
     """Returns the source of k8s.io/NAME in Go's module cache."""
     module = f"k8s.io/{name}@{version}"
     if not shutil.which("go"):

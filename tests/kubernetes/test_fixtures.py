@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from lib.kubernetes_source import module_directory
+from lib.kubernetes_source import VERSIONS, module_directory
 from tests.fixtures.commands import cli
 
 from .objects import canonical
@@ -18,9 +18,10 @@ pytestmark = pytest.mark.retry_timeouts
 KEY = "/registry/pods/default/fixture"
 
 
-def test_protobuf_fixtures(start_cluster):
+@pytest.mark.parametrize("version", VERSIONS)
+def test_protobuf_fixtures(start_cluster, version):
     cluster = start_cluster(1)
-    for fixture in sorted(module_directory("api").glob("testdata/HEAD/*.pb")):
+    for fixture in sorted(module_directory("api", version).glob("testdata/HEAD/*.pb")):
         expected = json.loads(fixture.with_suffix(".json").read_text())
         # Options and responses have no object metadata, and are never stored.
         if "uid" not in expected.get("metadata", {}):
