@@ -2,10 +2,15 @@
 
 pub use crate::address::check_tls_files;
 pub use crate::broadcast::{EndpointResponse, statuses};
+pub use crate::document::{decode_text, list_items, read_document};
 pub use crate::etcd_history::budget::is_etcd;
 pub use crate::etcd_history::reader::HistoryReader;
 pub use crate::fault::request::inject_fault;
 pub use crate::file_argument::{SpaceArguments, choose_snapshot, named_path, read_input, write_snapshot};
+pub use crate::kubernetes::manifest::{ApiServerManifest, ManifestArguments};
+pub use crate::kubernetes::prefixes::{
+    DEFAULT_PREFIX, choose_prefix, find_prefixes, prefix_above, prefix_of_namespace,
+};
 pub use crate::make_mirror::command::{MirrorArguments, make_mirror};
 pub use crate::migrate::command::{MigrateArguments, migrate};
 pub use crate::quota_guard::{QuotaGuard, WriteSize};

@@ -90,7 +90,7 @@ pub type LoginSource<'a> = Box<dyn FnOnce() -> Result<Option<Login>, CommandErro
 
 /// Credentials that are used to log in on demand.
 pub struct Login {
-    user: String,
+    pub(crate) user: String,
     password: String,
     /// A token that was given instead of a user and a password.
     given: Option<TokenInterceptor>,

@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use almadia_net::tls::{ClientFiles, Connector, Trust};
+use almadia_net::tls::{ClientFiles, Connector, Trust, certificate};
 
 use super::error::CommandError;
 use super::file_argument::named_path;
@@ -151,6 +151,12 @@ impl Security {
     /// Whether an address without scheme means `https://`.
     pub fn is_default(&self) -> bool {
         self.is_default
+    }
+
+    /// The user that the client certificate stands for.
+    pub(crate) fn common_name(&self) -> Option<String> {
+        let chain = certificate::read_chain(self.files.certificate.as_ref()?).ok()?;
+        chain.into_iter().next()?.common_name
     }
 
     /// Returns the TLS connector, loading the files on first use.

@@ -85,7 +85,7 @@ pub struct Kind {
     /// The defined versions, served or not.
     pub versions: Vec<String>,
     /// The singular and the short names.
-    aliases: Vec<String>,
+    pub(crate) aliases: Vec<String>,
 }
 
 /// An unknown or ambiguous kind name.
@@ -178,11 +178,11 @@ impl Kind {
             .then_some(!group.is_empty() && group != self.group)
     }
 
-    fn full_name(&self) -> String {
+    pub(crate) fn full_name(&self) -> String {
         format!("{}.{}", self.plural, self.group)
     }
 
-    fn parse(line: &str) -> Option<Self> {
+    pub(crate) fn parse(line: &str) -> Option<Self> {
         let [group, version, kind, plural, scope] = Vec::from_iter(line.split(' ')).try_into().ok()?;
         let own = |(name, value): &(&str, &str)| (*name == plural).then(|| (*value).to_owned());
         Some(Self {

@@ -2,12 +2,15 @@
 
 use std::fmt;
 
+use crate::openshift::{self, OPENSHIFT_PREFIXES};
 use crate::{DEFINITIONS, Kind, NAMESPACES};
 
 /// The key layout under an API server's `--etcd-prefix`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
     prefix: String,
+    /// The kinds under OpenShift's second prefix, if the layout includes it.
+    aggregated: &'static [Kind],
 }
 
 /// The components of an object's key. Displays in kubectl's syntax, unescaped and without the namespace.
@@ -22,6 +25,26 @@ pub struct ObjectKey<'a> {
     pub name: &'a str,
 }
 
+/// Returns the layout with both prefixes of OpenShift.
+pub fn openshift_layout() -> Layout {
+    Layout {
+        aggregated: &openshift::KINDS,
+        ..Layout::new(OPENSHIFT_PREFIXES[0])
+    }
+}
+
+/// Returns all prefixes of a layout, in key order.
+pub fn prefixes(layout: &Layout) -> impl Iterator<Item = &str> {
+    [layout.prefix()]
+        .into_iter()
+        .chain(layout.aggregated.first().map(|_| OPENSHIFT_PREFIXES[1]))
+}
+
+/// Returns the kinds of a layout that are neither built in nor custom resources.
+pub fn aggregated_kinds(layout: &Layout) -> &'static [Kind] {
+    layout.aggregated
+}
+
 impl Layout {
     /// Creates a layout. Leading and trailing slashes in `prefix` are optional, as in the API server.
     pub fn new(prefix: &str) -> Self {
@@ -29,7 +52,10 @@ impl Layout {
             "" => "/".to_owned(),
             prefix => format!("/{prefix}/"),
         };
-        Self { prefix }
+        Self {
+            prefix,
+            aggregated: &[],
+        }
     }
 
     /// Returns the prefix of all keys, with a slash at both ends.
@@ -39,7 +65,10 @@ impl Layout {
 
     /// Returns the prefix of all objects of a kind.
     pub fn directory(&self, resource: &str) -> String {
-        format!("{}{resource}/", self.prefix)
+        match self.aggregated.iter().any(|kind| kind.resource == resource) {
+            true => format!("{}{resource}/", OPENSHIFT_PREFIXES[1]),
+            false => format!("{}{resource}/", self.prefix),
+        }
     }
 
     /// Returns the key of an object.
@@ -82,17 +111,29 @@ impl Layout {
 
     /// Splits a key; `None` if it cannot be the key of an object.
     pub fn parse<'a>(&self, key: &'a [u8]) -> Option<ObjectKey<'a>> {
-        let path = str::from_utf8(key).ok()?.strip_prefix(&self.prefix)?;
+        let (resource, rest) = self.split_directory(str::from_utf8(key).ok()?)?;
+        let (namespace, name) = rest
+            .split_once('/')
+            .map_or((None, rest), |(namespace, name)| (Some(namespace), name));
+        (!name.is_empty() && !name.contains('/')).then_some(ObjectKey::new(resource, namespace, name))
+    }
+
+    fn split_directory<'a>(&self, key: &'a str) -> Option<(&'a str, &'a str)> {
+        let Some(path) = key.strip_prefix(&self.prefix) else {
+            let path = key.strip_prefix(OPENSHIFT_PREFIXES[1])?;
+            return self.aggregated.iter().find_map(|kind| {
+                Some((
+                    &*kind.resource,
+                    path.strip_prefix(&kind.resource)?.strip_prefix('/')?,
+                ))
+            });
+        };
         let (first, mut rest) = path.split_once('/')?;
         // Only API groups contain a dot, so GROUP/PLURAL/NAME is a cluster-scoped object whatever PLURAL is.
         if first == "services" || first.contains('.') {
             rest = rest.split_once('/')?.1;
         }
-        let resource = &path[..path.len() - rest.len() - 1];
-        let (namespace, name) = rest
-            .split_once('/')
-            .map_or((None, rest), |(namespace, name)| (Some(namespace), name));
-        (!name.is_empty() && !name.contains('/')).then_some(ObjectKey::new(resource, namespace, name))
+        Some((&path[..path.len() - rest.len() - 1], rest))
     }
 }
 
@@ -108,6 +149,12 @@ impl<'a> ObjectKey<'a> {
 
     /// Returns the kind as kubectl accepts it: `deployment` or `widgets.example.com`.
     pub fn kind_name(&self) -> String {
+        if let Some(kind) = openshift::KINDS
+            .iter()
+            .find(|kind| kind.resource == self.resource)
+        {
+            return kind.full_name();
+        }
         let built_in = Kind::built_in()
             .iter()
             .find(|kind| kind.resource == self.resource);

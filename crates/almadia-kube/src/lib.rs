@@ -11,6 +11,7 @@ mod kind;
 mod layout;
 mod manager;
 mod metadata;
+mod openshift;
 mod protobuf;
 mod schema;
 mod served;
@@ -34,4 +35,6 @@ pub use yaml::to_yaml;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::encryption::kms_key_id;
+    pub use crate::layout::{aggregated_kinds, openshift_layout, prefixes};
+    pub use crate::openshift::OPENSHIFT_PREFIXES;
 }

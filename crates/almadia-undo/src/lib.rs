@@ -3,6 +3,7 @@
 //! `source` reads the changes from Almadia, etcd, an archive or a snapshot.
 
 mod history;
+mod installation;
 mod kube;
 mod source;
 mod undo;

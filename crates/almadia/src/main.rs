@@ -17,11 +17,11 @@ use std::process::ExitCode;
 use almadia::{completions, renew_secrets, server, usage};
 use almadia_cli::internal as commands;
 use almadia_client::command_line::{self, Dialect};
-use almadia_client::internal::{SpaceArguments, named_path};
+use almadia_client::internal::{ManifestArguments, SpaceArguments, named_path};
 use almadia_client::{cert, error, etcdutl, global, login};
 use almadia_testbed::demo;
 use almadia_witness_stores::command as witness;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
 
 /// Replaces the default allocator, whose locking and delayed release of memory slow down small-value workloads.
 #[global_allocator]
@@ -54,6 +54,8 @@ struct AlmadiaCli {
     global: global::GlobalOptions,
     #[command(flatten)]
     login: login::LoginArguments,
+    #[command(flatten)]
+    manifest: ManifestArguments,
     /// Authenticate with this JWT instead of a user name and password.
     #[arg(
         long,
@@ -143,18 +145,22 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let outcome = if etcdutl::is_called_etcdutl() {
-        parse(EtcdutlCli::command(), arguments).map(|program| almadia_client::finish(run_etcdutl(&program)))
+        parse(EtcdutlCli::command(), arguments)
+            .map(|(program, _)| almadia_client::finish(run_etcdutl(&program)))
     } else {
         parse(
             command_groups::with_grouped_help(AlmadiaCli::command()),
             arguments,
         )
-        .map(run)
+        .map(|(program, matches)| run(program, &matches))
     };
     outcome.unwrap_or_else(|error| usage::complain(&error))
 }
 
-fn parse<P: Parser>(command: clap::Command, mut arguments: Vec<OsString>) -> Result<P, clap::Error> {
+fn parse<P: Parser>(
+    command: clap::Command,
+    mut arguments: Vec<OsString>,
+) -> Result<(P, ArgMatches), clap::Error> {
     let dialect = Dialect::of_program();
     let parser = command_line::lenient(command, dialect);
     match command_line::normalize(&parser, arguments.get(1..).unwrap_or_default(), dialect) {
@@ -163,7 +169,7 @@ fn parse<P: Parser>(command: clap::Command, mut arguments: Vec<OsString>) -> Res
         _ => arguments = server::with_two_dashes(arguments),
     }
     let matches = usage::flowing(parser).try_get_matches_from(arguments)?;
-    P::from_arg_matches(&matches)
+    Ok((P::from_arg_matches(&matches)?, matches))
 }
 
 fn run_etcdutl(program: &EtcdutlCli) -> Result<u8, error::CommandError> {
@@ -173,7 +179,10 @@ fn run_etcdutl(program: &EtcdutlCli) -> Result<u8, error::CommandError> {
     report.print(output).map(|()| report.exit_code)
 }
 
-fn run(program: AlmadiaCli) -> ExitCode {
+fn run(mut program: AlmadiaCli, matches: &ArgMatches) -> ExitCode {
+    if let Err(error) = program.manifest.apply(&mut program.global, matches) {
+        return almadia_client::finish(Err(error));
+    }
     program.space.apply();
     let token = program.auth_jwt_token.as_deref();
     let log_in = || match token.filter(|token| !token.is_empty()) {

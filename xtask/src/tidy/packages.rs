@@ -9,8 +9,8 @@ use super::crate_layers::dependencies;
 use std::collections::BTreeSet;
 
 /// Raised with decisions 0006 (from 25 and 250: passwords, signed tokens), 0008 (TLS), 0010 (hyper, metrics, gzip), 0016 (S3),
-/// 0019 (archives, DNS, Huffman coding), 0021 (age), 0026 (CBOR) and 0027 (OpenTelemetry, completions).
-const DIRECT_BELOW: usize = 60;
+/// 0019 (archives, DNS, Huffman coding), 0021 (age), 0026 (CBOR, secretbox) and 0027 (OpenTelemetry, completions).
+const DIRECT_BELOW: usize = 61;
 /// Third-party packages only, so that splitting a crate of the workspace does not count.
 const LOCKED_BELOW: usize = 451;
 

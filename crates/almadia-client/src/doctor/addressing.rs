@@ -7,6 +7,7 @@ use almadia_diagnosis::internal::{cluster_id, serving_members};
 use almadia_proto::almadia_v1::ClusterFacts;
 
 use crate::global::Address;
+use crate::kubernetes::manifest::IMPLIED_FLAGS;
 use crate::output::shell_word;
 
 /// `given` has the endpoints of this run, and is empty for a bundle. Drops the commands that cannot be addressed.
@@ -24,6 +25,7 @@ pub(super) fn address_commands(findings: &mut [Finding], facts: &ClusterFacts, g
                     .then(|| Vec::from_iter(given.iter().map(|address| &*address.url)).join(",")),
             };
             let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+            let words = words.chain(IMPLIED_FLAGS.get().cloned().unwrap_or_default());
             command.push_str(&connection_options(words, endpoints.as_deref()));
             endpoints.is_none_or(|endpoints| !endpoints.is_empty())
         });

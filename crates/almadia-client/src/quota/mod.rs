@@ -17,13 +17,14 @@ use almadia_proto::almadia_v1::{
 };
 use almadia_proto::internal::QUOTA_PREFIX;
 use almadia_proto::message;
-use almadia_proto::quota_preset::{self, KUBERNETES_PREFIX};
+use almadia_proto::quota_preset;
 use bytes::Bytes;
 use tonic::Code;
 use tonic::metadata::MetadataValue;
 
 use super::cluster::{Cluster, RetryPolicy, Service, request};
 use super::error::CommandError;
+use super::kubernetes::prefixes::{choose_prefix, find_prefixes};
 use super::output::Report;
 use super::usage_output::explain;
 use limits::QuotaLimitArguments;
@@ -81,8 +82,8 @@ Examples:
         /// The application.
         #[arg(value_parser = ["kubernetes"])]
         name: String,
-        /// The API server's --etcd-prefix.
-        #[arg(long, default_value = KUBERNETES_PREFIX)]
+        /// The API server's --etcd-prefix; `auto` finds it from the stored keys, and is /registry in an empty store.
+        #[arg(long, default_value = "auto")]
         prefix: String,
     },
     /// Set the quotas that a YAML or JSON file declares.
@@ -134,8 +135,12 @@ async fn execute(command: &QuotaCommand, cluster: &Cluster) -> Result<Report, Co
             Ok(render::deleted(prefix.as_bytes()))
         }
         QuotaCommand::Preset { prefix, .. } => {
+            let prefix = match &**prefix {
+                "auto" => choose_prefix(find_prefixes(cluster).await?, "--prefix")?,
+                given => given.to_owned(),
+            };
             let mut statuses = Vec::new();
-            for preset in quota_preset::kubernetes(prefix) {
+            for preset in quota_preset::kubernetes(&prefix) {
                 let limits = QuotaLimitArguments::of(&preset);
                 statuses.push(merge(cluster, preset.prefix, |quota| limits.fill_in(quota)).await?);
             }

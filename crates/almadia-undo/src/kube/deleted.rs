@@ -7,18 +7,19 @@ use almadia_archive::point::{RequestedPoint, format_time};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::{CommandError, EXIT_OK};
 use almadia_client::global::Output;
-use almadia_client::key_range::{KeyRange, prefix_range};
+use almadia_client::key_range::KeyRange;
 use almadia_client::output::{StdoutState, print_on, tell_line};
-use almadia_kube::{Layout, NAMESPACES, ObjectKey};
+use almadia_kube::{NAMESPACES, ObjectKey};
 use almadia_proto::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
 use super::cascade::{Deletion, DeletionTracker, LastValueState, causes};
-use super::object::{PrefixArguments, namespace};
+use super::object::namespace;
 use super::window::WindowArguments;
 use crate::history::diff::printable;
 use crate::history::render::row;
 use crate::history::{NoticePrinter, includes_time};
+use crate::installation::{Installation, InstallationArguments, registry};
 use crate::source::{HistoryItem, HistoryQuery, HistorySource};
 
 /// Maximum number of deletions per run. At the limit, the command prints them and fails with a time to resume from.
@@ -46,7 +47,7 @@ pub(super) struct DeletedArguments {
     #[command(flatten)]
     window: WindowArguments,
     #[command(flatten)]
-    prefix: PrefixArguments,
+    installation: InstallationArguments,
 }
 
 /// A contiguous run of changes.
@@ -59,7 +60,7 @@ struct HistorySegment {
 
 struct DeletionListing<'a> {
     arguments: &'a DeletedArguments,
-    layout: Layout,
+    layout: Installation,
     skipped: [String; SKIPPED.len()],
     output: Output,
 }
@@ -69,24 +70,26 @@ pub(super) async fn run(
     cluster: &Cluster,
     output: Output,
 ) -> Result<u8, CommandError> {
+    let mut source = arguments.window.open(cluster).await?;
+    let layout = arguments.installation.open(&[&source]).await?;
     let listing = DeletionListing {
         arguments,
-        layout: arguments.prefix.layout(),
-        skipped: SKIPPED.map(|name| arguments.prefix.layout().directory(name)),
+        skipped: SKIPPED.map(|name| layout.directory(name)),
+        layout,
         output,
     };
-    let (mut source, prefix) = (arguments.window.open(cluster).await?, listing.layout.prefix());
+    let prefix = listing.layout.prefix();
     if let HistorySource::Archived(history) = &mut source {
         history.skipped = listing.skipped.to_vec();
     }
-    let keys = prefix_range(prefix.as_bytes());
+    let keys = registry(&listing.layout);
     let query = arguments.window.query(&source, keys.clone()).await?;
     let mut segments = vec![HistorySegment::default()];
     // The deletions that were found before a failure are still listed.
     let outcome = listing.scan(&source, &query, &mut segments).await;
     let (mut text, mut is_empty) = (String::new(), true);
     for segment in segments {
-        let deletions = segment.finish(&source).await;
+        let deletions = segment.finish(&source, &listing.layout).await;
         for group in listing.groups(&deletions) {
             if std::mem::take(&mut is_empty) && output == Output::Text {
                 text = row("REVISION", "TIME", "NAMESPACE", "OBJECT");
@@ -143,7 +146,9 @@ impl DeletionListing<'_> {
                     segment.first_revision.get_or_insert(revision.revision);
                     let pairs = revision.changes.iter().filter_map(|change| change.kv.as_ref());
                     for pair in pairs.filter(|pair| self.is_tracked(&pair.key)) {
-                        segment.tracker.observe(pair, revision.time_ms);
+                        segment
+                            .tracker
+                            .observe(&self.layout.decrypt_pair(pair), revision.time_ms);
                     }
                 }
                 _ => {}
@@ -262,8 +267,8 @@ impl DeletionListing<'_> {
 }
 
 impl HistorySegment {
-    async fn finish(self, source: &HistorySource<'_>) -> Vec<Deletion> {
-        let earlier = self.read_earlier(source).await.unwrap_or_else(|error| {
+    async fn finish(self, source: &HistorySource<'_>, layout: &Installation) -> Vec<Deletion> {
+        let earlier = self.read_earlier(source, layout).await.unwrap_or_else(|error| {
             tell_line(&format!(
                 "almadia: the owners of some objects are unknown: {error}"
             ));
@@ -276,6 +281,7 @@ impl HistorySegment {
     async fn read_earlier(
         &self,
         source: &HistorySource<'_>,
+        layout: &Installation,
     ) -> Result<HashMap<usize, LastValueState>, CommandError> {
         let (tracker, mut earlier) = (&self.tracker, HashMap::new());
         let bounds = tracker.unseen_keys().min().zip(tracker.unseen_keys().max());
@@ -293,7 +299,7 @@ impl HistorySegment {
             earlier.extend(
                 tracker
                     .unseen_index(&pair.key)
-                    .map(|index| (index, LastValueState::of(pair))),
+                    .map(|index| (index, LastValueState::of(&layout.decrypt_pair(pair)))),
             );
             Ok(())
         };

@@ -47,7 +47,8 @@ pub(super) async fn run(
     let target =
         parse_time("--at", arguments.at.as_deref())?.or(arguments.revision.map(RequestedPoint::Revision));
     let source = HistorySource::open(&arguments.source, cluster, arguments.timeline).await?;
-    let range = arguments.object.range(&source).await?;
+    let layout = arguments.object.installation.open(&[&source]).await?;
+    let range = arguments.object.range(&source, &layout).await?;
     let point = match target {
         Some(target) => source.resolve(target, None).await?,
         None => source.latest().await?,
@@ -66,14 +67,14 @@ pub(super) async fn run(
     }
     let mut last = KeyValue::default();
     let mut visit = |pair: &KeyValue| {
-        last.clone_from(pair);
+        last = layout.decrypt_pair(pair).into_owned();
         Ok(())
     };
     source.state(point, &range, None, &mut visit).await?;
     if last.version == 0 {
         return Err(CommandError::failed(format!(
-            "{key} does not exist at {when}; check the namespace, or select a version from 'almadia kube history' \
-             with --at or --revision. The {}",
+            "{key} does not exist at {when}; check the namespace and --kubernetes-prefix, or select a version from \
+             'almadia kube history' with --at or --revision. The {}",
             source.reach(&range).await
         )));
     }
@@ -82,9 +83,19 @@ pub(super) async fn run(
     } else {
         manifest(&last)
     };
-    let object =
-        object.map_err(|error| CommandError::failed(format!("cannot read {key} at {when}: {error}")))?;
+    let object = object.map_err(|error| {
+        CommandError::failed(format!("cannot read {key} at {when}: {error}{}", advice(&error)))
+    })?;
     print_on(output, &to_yaml(&object), &object).map(|_| EXIT_OK)
+}
+
+fn advice(error: &DecodeError) -> &'static str {
+    match error {
+        DecodeError::Encrypted { provider } if !provider.starts_with("kms:") => {
+            "; --encryption-provider-config must name a file with that key and its secret of that time"
+        }
+        _ => "",
+    }
 }
 
 fn output_format(name: String) -> Output {

@@ -33,7 +33,8 @@ pub(super) async fn run(
     output: Output,
 ) -> Result<u8, CommandError> {
     let source = arguments.window.open(cluster).await?;
-    let range = arguments.object.range(&source).await?;
+    let layout = arguments.object.installation.open(&[&source]).await?;
+    let range = arguments.object.range(&source, &layout).await?;
     let mut query = arguments.window.query(&source, range.clone()).await?;
     query.previous = true;
     let mut heading = Some(row("REVISION", "TIME", "FIELD MANAGER", "CHANGE"));
@@ -43,7 +44,7 @@ pub(super) async fn run(
             HistoryItem::Notice(notice) => notices.tell(notice),
             HistoryItem::Revision(revision) if includes_time(&query, revision.time_ms) => {
                 for change in &revision.changes {
-                    let diff = ObjectDiff::new(change, arguments.view);
+                    let diff = ObjectDiff::new(&layout.decrypt_change(change), arguments.view);
                     if diff.lines.is_empty() {
                         hidden_count += 1;
                         continue;

@@ -5,11 +5,13 @@ use std::ops::ControlFlow;
 
 use almadia_client::error::CommandError;
 use almadia_client::key_range::{KeyRange, prefix_range};
-use almadia_kube::{DEFINITIONS, Kind, KindError, Layout, ObjectKey};
+use almadia_kube::internal::aggregated_kinds;
+use almadia_kube::{DEFINITIONS, Kind, KindError, ObjectKey};
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use super::window::all_values;
+use crate::installation::{Installation, InstallationArguments};
 use crate::source::{HistoryItem, HistoryQuery, HistorySource};
 
 /// An object on the command line.
@@ -24,32 +26,18 @@ pub(crate) struct ObjectArguments {
     #[arg(short, long, value_parser = namespace)]
     namespace: Option<String>,
     #[command(flatten)]
-    prefix: PrefixArguments,
-}
-
-/// The API server's prefix on the command line.
-#[derive(Clone, Debug, clap::Args)]
-pub(super) struct PrefixArguments {
-    /// The --etcd-prefix of the Kubernetes API server.
-    #[arg(long, value_name = "PREFIX", default_value = "/registry")]
-    kubernetes_prefix: String,
-}
-
-impl PrefixArguments {
-    pub(super) fn layout(&self) -> Layout {
-        Layout::new(&self.kubernetes_prefix)
-    }
+    pub installation: InstallationArguments,
 }
 
 impl ObjectArguments {
-    pub(crate) fn layout(&self) -> Layout {
-        self.prefix.layout()
-    }
-
     /// The object's key. The object need not exist, and the definition of a custom kind may have been deleted.
-    pub(crate) async fn key(&self, source: &HistorySource<'_>) -> Result<Bytes, CommandError> {
-        let ((kind, name), layout) = (self.kind_and_name()?, self.layout());
-        let custom = custom_kinds(kind, source, &layout).await?;
+    pub(crate) async fn key(
+        &self,
+        source: &HistorySource<'_>,
+        layout: &Installation,
+    ) -> Result<Bytes, CommandError> {
+        let (kind, name) = self.kind_and_name()?;
+        let custom = custom_kinds(kind, source, layout).await?;
         let given = self.namespace.as_deref();
         let (resource, namespace) = match (Kind::find(kind, &custom), kind.split_once('.')) {
             (Ok(kind), _) => (
@@ -66,9 +54,13 @@ impl ObjectArguments {
     }
 
     /// Returns a range that contains only the object's key.
-    pub(super) async fn range(&self, source: &HistorySource<'_>) -> Result<KeyRange, CommandError> {
+    pub(super) async fn range(
+        &self,
+        source: &HistorySource<'_>,
+        layout: &Installation,
+    ) -> Result<KeyRange, CommandError> {
         Ok(KeyRange {
-            key: self.key(source).await?,
+            key: self.key(source, layout).await?,
             end: Bytes::new(),
         })
     }
@@ -105,14 +97,23 @@ pub(super) fn namespace(text: &str) -> Result<String, &'static str> {
 async fn custom_kinds(
     wanted: &str,
     source: &HistorySource<'_>,
-    layout: &Layout,
+    layout: &Installation,
 ) -> Result<Vec<Kind>, CommandError> {
     if Kind::find(wanted, &[]).is_ok_and(Kind::is_stable) {
         return Ok(Vec::new());
     }
     let range = prefix_range(layout.directory(DEFINITIONS).as_bytes());
-    let define = |pair: &KeyValue| (pair.key.to_vec(), Kind::from_definition(&pair.value));
-    let mut kinds = BTreeMap::new();
+    let define = |pair: &KeyValue| {
+        (
+            pair.key.to_vec(),
+            Kind::from_definition(&layout.decrypt_pair(pair).value),
+        )
+    };
+    // A stored definition replaces such a kind, as that of Routes does in MicroShift.
+    let mut kinds = BTreeMap::from_iter(aggregated_kinds(layout).iter().map(|kind| {
+        let name = format!("{}.{}", kind.plural, kind.group);
+        ([&range.key, name.as_bytes()].concat(), Some(kind.clone()))
+    }));
     let mut visit = |pair: &KeyValue| {
         kinds.extend([define(pair)]);
         Ok(())

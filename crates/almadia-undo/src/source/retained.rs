@@ -14,6 +14,7 @@ use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use super::{HistoryItem, HistoryPoint, KeyFilter, VersionVisitor, live, read_live_state};
+use crate::installation::openshift;
 
 /// The keys and the start of the history that a member has beyond its last compaction.
 pub(super) struct RetainedHistory {
@@ -33,7 +34,7 @@ impl RetainedHistory {
         let policy =
             (status.policy).filter(|policy| status.retained_revision > 0 && !policy.prefixes.is_empty());
         Ok(policy.map(|policy| Self {
-            policy,
+            policy: openshift::with_exclusion(policy),
             revision: status.retained_revision,
             time_ms: status.retained_time_ms,
         }))
@@ -61,6 +62,7 @@ impl RetainedHistory {
 
     /// Whether the history has all these keys, apart from the excluded prefixes.
     pub fn covers(&self, keys: &KeyRange) -> bool {
+        let keys = &openshift::required(keys);
         self.policy.prefixes.iter().any(|prefix| is_within(keys, prefix))
     }
 

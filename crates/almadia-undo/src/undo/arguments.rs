@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use almadia_archive::point::{self, PointArguments};
+use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_kube::{KindError, Layout, NAMESPACES, ObjectKey};
 use bytes::Bytes;
@@ -13,12 +14,10 @@ use super::kubernetes::helm::RELEASES;
 use super::request::{UndoRequest, UndoSelection};
 use super::revisions::{self, RevisionInterval};
 use super::step::{ExpiredLeasePolicy, LiveLeasePolicy};
+use crate::installation::{Installation, InstallationArguments};
 use crate::kube::object::ObjectArguments;
 use crate::source::selection::SelectionArguments;
 use crate::source::{HistorySource, SourceArguments};
-
-/// The API server's default key prefix.
-pub(super) const KUBERNETES_PREFIX: &str = "/registry";
 
 /// The arguments of `almadia undo`.
 #[derive(Debug, clap::Args)]
@@ -43,9 +42,8 @@ pub struct UndoArguments {
         conflicts_with_all = ["key", "prefix", "from_key", "delete_created", "expired_leases", "written_in"]
     )]
     kubernetes_namespace: Option<String>,
-    /// The --etcd-prefix of the Kubernetes API server.
-    #[arg(long, value_name = "PREFIX", default_value = KUBERNETES_PREFIX)]
-    kubernetes_prefix: String,
+    #[command(flatten)]
+    installation: InstallationArguments,
     #[command(flatten)]
     options: KeyOptions,
     #[command(flatten)]
@@ -150,11 +148,17 @@ impl CommonArguments {
 }
 
 impl UndoArguments {
-    pub(super) fn request(&self) -> Result<UndoRequest<'_>, CommandError> {
-        let layout = Layout::new(&self.kubernetes_prefix);
+    /// Checks the selection, and finds the Kubernetes cluster that it belongs to, if any.
+    pub(super) async fn installation(&self, cluster: &Cluster) -> Result<Installation, CommandError> {
+        match self.subject(&Layout::new("/"))? {
+            UndoSelection::Keys(range) => self.installation.open_at(cluster, &range.key).await,
+            _ => self.installation.open(&[&HistorySource::Live(cluster)]).await,
+        }
+    }
+
+    pub(super) fn request(&self, layout: Installation) -> Result<UndoRequest<'_>, CommandError> {
         Ok(UndoRequest {
             subject: self.subject(&layout)?,
-            prefix: self.kubernetes_prefix.clone(),
             layout,
             keys: self.options.clone(),
             allows_other_cluster: self.common.allow_other_cluster,
@@ -184,34 +188,38 @@ impl UndoArguments {
 
 impl KubeUndoArguments {
     /// The key of the object or Helm release. A custom kind that is called `release` has precedence over Helm.
-    async fn key(&self, source: &HistorySource<'_>) -> Result<Bytes, CommandError> {
+    async fn key(&self, source: &HistorySource<'_>, layout: &Installation) -> Result<Bytes, CommandError> {
         let (kind, name) = self.object.kind_and_name()?;
         let kind = kind.to_lowercase();
-        let release = self
-            .object
-            .layout()
-            .key(ObjectKey::new(RELEASES, Some(self.object.namespace()), name));
+        let release = layout.key(ObjectKey::new(RELEASES, Some(self.object.namespace()), name));
         let is_unknown = |error: &CommandError| {
             error
                 .to_string()
                 .contains(&KindError::Unknown(kind.clone()).to_string())
         };
-        match (&*kind, self.object.key(source).await) {
+        match (&*kind, self.object.key(source, layout).await) {
             ("release.helm.sh" | "releases.helm.sh", _) => Ok(release.into()),
             ("release" | "releases", Err(error)) if is_unknown(&error) => Ok(release.into()),
             (_, key) => key,
         }
     }
 
-    pub(super) async fn request(&self, source: &HistorySource<'_>) -> Result<UndoRequest<'_>, CommandError> {
-        let layout = self.object.layout();
+    pub(super) async fn request(
+        &self,
+        source: &HistorySource<'_>,
+        cluster: &Cluster,
+    ) -> Result<UndoRequest<'_>, CommandError> {
+        let layout = self
+            .object
+            .installation
+            .open(&[&HistorySource::Live(cluster), source])
+            .await?;
         Ok(UndoRequest {
             subject: UndoSelection::Object(NamedObject {
-                key: self.key(source).await?,
+                key: self.key(source, &layout).await?,
                 has_dependents: !self.no_dependents,
                 is_deletion_only: false,
             }),
-            prefix: format!("/{}", layout.prefix().trim_matches('/')),
             layout,
             keys: KeyOptions::default(),
             allows_other_cluster: self.common.allow_other_cluster,
@@ -257,6 +265,10 @@ mod tests {
         UndoTestCli::try_parse_from(line.split(' ')).unwrap().undo
     }
 
+    fn request(arguments: &UndoArguments) -> Result<UndoRequest<'_>, CommandError> {
+        arguments.request(arguments.installation.with_layout(Layout::new("/k"))?)
+    }
+
     #[test]
     fn namespace_names_are_checked() {
         assert_eq!(namespace_name("namespace/shop\n").unwrap(), "shop");
@@ -289,11 +301,12 @@ mod tests {
             "--kubernetes-namespace a --kubernetes-prefix /k",
         ] {
             let first = parse(&format!("undo --to-time 10m --from archive {keys}"));
-            let command = first.request().unwrap().apply_command(&plan);
+            let command = request(&first).unwrap().apply_command(&plan);
+            assert!(command.contains(" --kubernetes-prefix /k "));
             let second = parse(command.strip_prefix("almadia ").unwrap());
             assert_eq!(
-                second.request().unwrap().range(),
-                first.request().unwrap().range(),
+                request(&second).unwrap().range(),
+                request(&first).unwrap().range(),
                 "{command}"
             );
             assert_eq!(
@@ -306,6 +319,6 @@ mod tests {
             );
             assert_eq!(second.common.source.from, first.common.source.from);
         }
-        assert!(parse("undo a b").request().is_err() && parse("undo --to-time 10m").request().is_err());
+        assert!(request(&parse("undo a b")).is_err() && request(&parse("undo --to-time 10m")).is_err());
     }
 }

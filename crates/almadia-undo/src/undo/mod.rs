@@ -14,7 +14,7 @@ mod progress;
 mod provenance;
 mod report;
 mod request;
-mod revisions;
+pub(crate) mod revisions;
 mod saved;
 mod spool;
 mod state;
@@ -59,7 +59,7 @@ pub(crate) async fn run(
     cluster: &Cluster,
     output: Output,
 ) -> Result<u8, CommandError> {
-    let request = arguments.request()?;
+    let request = arguments.request(arguments.installation(cluster).await?)?;
     let source = HistorySource::open(&request.common.source, cluster, request.common.point.timeline).await?;
     execute(request, source, cluster, output).await
 }
@@ -72,7 +72,13 @@ pub(crate) async fn run_kube(
 ) -> Result<u8, CommandError> {
     let source =
         HistorySource::open(&arguments.common.source, cluster, arguments.common.point.timeline).await?;
-    execute(arguments.request(&source).await?, source, cluster, output).await
+    execute(
+        arguments.request(&source, cluster).await?,
+        source,
+        cluster,
+        output,
+    )
+    .await
 }
 
 async fn execute<'a>(

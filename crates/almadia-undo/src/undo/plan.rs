@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use almadia_client::cluster::{Cluster, RetryPolicy};
 use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
-use almadia_kube::Layout;
+use almadia_kube::internal::prefixes;
 use almadia_proto::etcdserverpb::LeaseTimeToLiveRequest;
 use almadia_proto::etcdserverpb::lease_client::LeaseClient;
 use almadia_proto::mvccpb::KeyValue;
@@ -15,6 +15,7 @@ use super::kubernetes::is_object;
 use super::spool::{Spool, SpoolWriter};
 use super::state::KeyTable;
 use super::step::{UndoAction, UndoPolicy, UndoStep, decide};
+use crate::installation::Installation;
 use crate::source::pager::RangePager;
 
 /// Maximum size of the lease cache, which is cleared when full.
@@ -30,7 +31,7 @@ pub(super) struct RangeComparison {
     /// Prefixes whose earlier state is unknown, and whose keys are therefore never modified.
     pub excluded: Vec<Bytes>,
     /// The Kubernetes key layout. Each object is written in its own revision, which becomes its resource version.
-    pub layout: Layout,
+    pub layout: Installation,
     pub rules: UndoPolicy,
 }
 
@@ -97,7 +98,7 @@ impl RangeComparison {
                     "changed after the revisions of --written-in",
                 );
             }
-            if key.starts_with(self.layout.prefix().as_bytes()) {
+            if prefixes(&self.layout).any(|prefix| key.starts_with(prefix.as_bytes())) {
                 group += 1;
                 step.group = group;
             }

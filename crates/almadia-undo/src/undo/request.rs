@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use almadia_client::key_range::{KeyRange, prefix_end};
 use almadia_kube::{Layout, NAMESPACES, ObjectKey};
 
-use super::arguments::{CommonArguments, KUBERNETES_PREFIX, KeyOptions};
+use super::arguments::{CommonArguments, KeyOptions};
 use super::kubernetes::helm::RELEASES;
 use super::kubernetes::{NamedObject, registry};
 use super::report::{Reporter, shell_word};
@@ -13,6 +13,7 @@ use super::revisions;
 use super::saved::SavedPlan;
 use super::step::{ExpiredLeasePolicy, LiveLeasePolicy};
 use crate::history::diff::printable;
+use crate::installation::Installation;
 
 const OVERWRITE_LEASES: &str = "--live-leases overwrite";
 
@@ -20,9 +21,7 @@ const OVERWRITE_LEASES: &str = "--live-leases overwrite";
 #[derive(Clone)]
 pub(super) struct UndoRequest<'a> {
     pub subject: UndoSelection,
-    /// The raw `--kubernetes-prefix` value, and the key layout derived from it.
-    pub prefix: String,
-    pub layout: Layout,
+    pub layout: Installation,
     pub keys: KeyOptions,
     /// Whether the user has accepted a source with another history.
     pub allows_other_cluster: bool,
@@ -200,14 +199,7 @@ impl UndoRequest<'_> {
     }
 
     fn join(&self, flags: &[String]) -> String {
-        match self.prefix == KUBERNETES_PREFIX {
-            true => flags.join(" "),
-            false => format!(
-                "--kubernetes-prefix {} {}",
-                shell_word(self.prefix.as_bytes()),
-                flags.join(" ")
-            ),
-        }
+        [self.layout.flags(), flags].concat().join(" ")
     }
 
     fn command(&self, flags: &[String]) -> String {

@@ -68,7 +68,7 @@ fn contained_in(intervals: &[RevisionInterval]) -> impl Fn(i64) -> bool {
 }
 
 /// Builds a query for the keys' changes and values in these revisions.
-pub(super) fn query(range: &KeyRange, revisions: RevisionInterval) -> HistoryQuery {
+pub(crate) fn query(range: &KeyRange, revisions: RevisionInterval) -> HistoryQuery {
     HistoryQuery {
         keys: Some(range.clone()),
         events: false,

@@ -28,7 +28,7 @@ pub struct Entry {
 /// # Errors
 /// Returns a one-line message if the file is not a mapping of settings.
 pub fn read(bytes: &[u8]) -> Result<Vec<Entry>, String> {
-    let document = decode(bytes)?;
+    let document = almadia_client::internal::decode_text(bytes)?;
     let settings = match yaml::read(&document) {
         Ok(Node::Map(settings)) => settings,
         // An empty file has no settings.
@@ -98,21 +98,6 @@ fn joined(items: Vec<Node>) -> Option<String> {
         .iter()
         .any(|text| !text.trim().is_empty())
         .then(|| texts.join(","))
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark, as Windows editors write it.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let wide = |bytes: &[u8], number: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let numbers: Vec<u16> = pairs.iter().copied().map(number).collect();
-        String::from_utf16(&numbers).ok().filter(|_| rest.is_empty())
-    };
-    let text = match bytes {
-        [0xFF, 0xFE, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => wide(rest, u16::from_be_bytes),
-        [0xEF, 0xBB, 0xBF, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
-    };
-    text.ok_or_else(|| "the file is not valid UTF-8; save it as UTF-8".to_owned())
 }
 
 /// Formats a YAML parse error, with a dedicated message for tab indentation.

@@ -60,10 +60,9 @@ async fn migrate(
 ) -> Result<Report, CommandError> {
     tell("almadia: the source is kine; copying its current keys without their history");
     let (listing, _) = pass(kine, target).await?;
-    if !listing
-        .revisions()
-        .any(|(_, key)| key.starts_with(b"/registry/") && key != HEALTH_KEY)
-    {
+    if !listing.revisions().any(|(_, key)| {
+        key.starts_with(b"/registry/") && key != HEALTH_KEY || key.ends_with(b"/namespaces/default")
+    }) {
         tell(
             "almadia: warning: kine has no Kubernetes objects under /registry; check that this is the right database",
         );

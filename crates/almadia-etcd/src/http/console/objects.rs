@@ -1,6 +1,6 @@
 //! Renders Kubernetes objects as YAML for the console, without the values of Secrets.
 
-use almadia_kube::{Layout, decode, hide_bookkeeping, hide_secrets, is_object, to_yaml};
+use almadia_kube::{Kind, Layout, decode, hide_bookkeeping, hide_secrets, is_object, to_yaml};
 use serde_json::{Value, json};
 
 /// Larger values are not parsed, because the result can take hundreds of times their size.
@@ -20,7 +20,12 @@ pub(super) fn describe(key: &[u8], before: Option<&[u8]>, after: Option<&[u8]>) 
     let value = after.or(before)?;
     let is_recognized = match value.len() <= VALUE_BYTES_MAX {
         true => is_object(value),
-        false => value.starts_with(b"k8s") || Layout::new(DEFAULT_PREFIX).parse(key.as_bytes()).is_some(),
+        false => {
+            value.starts_with(b"k8s")
+                || Layout::new(DEFAULT_PREFIX).parse(key.as_bytes()).is_some()
+                || (value.starts_with(b"{\"apiVersion\"") || value.starts_with(b"{\"kind\""))
+                    && name(key, &Value::Null).is_some()
+        }
     };
     if !is_recognized {
         return None;
@@ -51,7 +56,8 @@ fn read(value: Option<&[u8]>) -> Result<Value, String> {
     }
 }
 
-/// Returns the arguments by which `almadia kube` finds the object. The prefix is the one that makes key and metadata agree.
+/// Returns the arguments by which `almadia kube` finds the object. The prefix is the one that makes key and metadata agree,
+/// or for an unreadable object the one that is followed by a built-in kind or an API group.
 fn name(key: &str, object: &Value) -> Option<Value> {
     let metadata = &object["metadata"];
     let namespace = metadata["namespace"]
@@ -63,7 +69,13 @@ fn name(key: &str, object: &Value) -> Option<Value> {
         .find_map(|(end, _)| {
             let prefix = &key[..end];
             let parsed = Layout::new(prefix).parse(key.as_bytes())?;
-            let agrees = metadata["name"] == parsed.name && namespace == parsed.namespace;
+            let fits = |kind: &Kind| {
+                kind.resource == parsed.resource && kind.is_namespaced == parsed.namespace.is_some()
+            };
+            let agrees = match object {
+                Value::Null => parsed.resource.contains('.') || Kind::built_in().iter().any(fits),
+                _ => metadata["name"] == parsed.name && namespace == parsed.namespace,
+            };
             let custom = (prefix != DEFAULT_PREFIX).then_some(prefix);
             (agrees || custom.is_none()).then(
                 || json!({ "object": parsed.to_string(), "namespace": parsed.namespace, "prefix": custom }),
@@ -117,6 +129,8 @@ mod tests {
             (b"k8s:enc:aescbc:v1:k:x", "encrypted"),
             (b"k8s\0\xff", "decoded"),
         ] {
+            let shown = describe(b"/tenants/a/secrets/shop/db", None, Some(value)).unwrap();
+            assert_eq!(shown["name"]["prefix"], "/tenants/a");
             let shown = describe(b"/registry/secrets/shop/db", None, Some(value)).unwrap();
             assert!(shown["error"].as_str().unwrap().contains(error), "{shown}");
             assert!(

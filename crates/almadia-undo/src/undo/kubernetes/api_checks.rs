@@ -15,6 +15,7 @@ use super::content::{self, items, text};
 use super::inventory::{Entry, Inventory};
 use super::kubectl::{ApiFailure, ApiResult, Kubectl};
 use super::planner::{Planner, WritePurpose};
+use super::readable::is_decrypted;
 use super::round::RestoreRound;
 use super::{ObjectPlan, catch_up};
 use crate::source::pager::RangePager;
@@ -96,12 +97,13 @@ impl ObjectPlan {
     pub(super) async fn dry_run(&mut self) -> Result<(), CommandError> {
         let Some(api) = &self.api else { return Ok(()) };
         let barred_count = self.planner.barred.len();
-        while let Some(step) = self.round.steps.read()? {
+        while let Some(mut step) = self.round.steps.read()? {
             let is_revert =
                 step.is_write() && self.round.purposes.get(&step.key) == Some(&WritePurpose::Revert);
             let Some(entry) = self.planner.earlier.get(&step.key).filter(|_| is_revert) else {
                 continue;
             };
+            step.value = self.planner.earlier.scope.layout.decrypt(&step.key, &step.value);
             // The API server would take a field that the schema lacks for a removed one.
             let is_whole = Export::new(&step.value).is_ok_and(|export| export.omitted.is_empty());
             match submit(api, entry, &step).await {
@@ -276,7 +278,7 @@ async fn roll_back(
     let action = before.map_or(UndoAction::Delete, |_| UndoAction::Revert);
     let step = UndoStep {
         guard: written.mod_revision,
-        value: before.map_or(Ok(Bytes::new()), Entry::value)?,
+        value: before.map_or(Ok(Bytes::new()), Entry::stored)?,
         ..UndoStep::new(&written.key, action, "")
     };
     let mut results = Vec::new();
@@ -362,6 +364,9 @@ fn object_path(collection: &str, name: &str) -> String {
 fn shown<'a>(entry: &Entry, message: &'a str) -> &'a str {
     match entry.resource == "secrets" {
         true => "the message is hidden, because it may quote the Secret",
+        false if is_decrypted(entry).unwrap_or(true) => {
+            "the message is hidden, because it may quote the encrypted object"
+        }
         false => message,
     }
 }

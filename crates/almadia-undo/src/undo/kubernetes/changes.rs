@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::deletion::{ObjectHistory, ObjectWrite};
 use super::inventory::Entry;
+use super::readable::is_decrypted;
 use super::{content, observed};
 use crate::history::diff::printable;
 use crate::history::object::{ObjectDiff, ViewArguments};
@@ -30,6 +31,13 @@ pub(super) fn revert_lines(
     // A Helm record contains the Secrets of its release, even if it is a ConfigMap.
     if earlier.release.as_ref().is_some_and(|role| role.record.is_some()) {
         return Ok(Vec::new());
+    }
+    // The lines are spooled with their step.
+    if is_decrypted(earlier)? || is_decrypted(current)? {
+        return Ok(vec![format!(
+            "  (undoes {})",
+            summary(&earlier.value()?, &current.value()?)
+        )]);
     }
     let previous = current.pair()?;
     let mut lines = vec![format!(

@@ -7,13 +7,14 @@ use std::rc::Rc;
 use almadia_archive::key_range::contains;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
-use almadia_kube::{DEFINITIONS, DecodeError, Kind, Layout, Metadata, NAMESPACES, ObjectKey, OwnerReference};
+use almadia_kube::{DEFINITIONS, DecodeError, Kind, Metadata, NAMESPACES, ObjectKey, OwnerReference};
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 use serde_json::Value;
 
 use super::content;
 use super::helm::ReleaseRole;
+use crate::installation::Installation;
 use crate::source::{HistoryPoint, HistorySource};
 use crate::undo::spool::{Spool, SpoolWriter};
 use crate::undo::state::StateBuilder;
@@ -31,7 +32,7 @@ const ENDPOINTS_MARKS: [&str; 2] = [
 /// The objects that a plan considers: all cluster-scoped objects, and those in the selected namespaces.
 #[derive(Clone)]
 pub(super) struct ObjectScope {
-    pub layout: Layout,
+    pub layout: Installation,
     /// All keys of the API server, or the part of them that the user may read.
     pub range: KeyRange,
     /// The namespaces, or `None` for all.
@@ -61,6 +62,7 @@ pub(super) struct Entry {
     uids: OnceCell<Vec<String>>,
     values: Rc<RefCell<Spool<Bytes>>>,
     offset: u64,
+    layout: Installation,
 }
 
 /// An index of the objects in a scope. Clones share the stored values.
@@ -110,8 +112,13 @@ impl ObjectScope {
 }
 
 impl Entry {
-    /// Reads the stored bytes.
+    /// Reads the value, decrypted if its key is known. Only [`Self::stored`] may be written anywhere.
     pub fn value(&self) -> Result<Bytes, CommandError> {
+        Ok(self.layout.decrypt(&self.key, &self.stored()?))
+    }
+
+    /// Reads the stored bytes.
+    pub fn stored(&self) -> Result<Bytes, CommandError> {
         self.values.borrow_mut().read_at(self.offset)
     }
 
@@ -124,7 +131,7 @@ impl Entry {
     pub fn pair(&self) -> Result<KeyValue, CommandError> {
         Ok(KeyValue {
             key: self.key.clone(),
-            value: self.value()?,
+            value: self.stored()?,
             create_revision: self.create_revision,
             mod_revision: self.mod_revision,
             version: 1,
@@ -165,7 +172,7 @@ impl Entry {
             .is_ok_and(|metadata| metadata.is_terminating)
     }
 
-    /// Returns true if the object is encrypted at rest.
+    /// Returns true if the object is encrypted at rest with an unknown key.
     pub fn is_encrypted(&self) -> bool {
         matches!(self.metadata, Err(DecodeError::Encrypted { .. }))
     }
@@ -233,7 +240,7 @@ impl Inventory {
             self.entries.remove(&pair.key);
             return Ok(());
         };
-        let mut metadata = Metadata::parse(&pair.value);
+        let mut metadata = Metadata::parse(&self.scope.layout.decrypt_pair(pair).value);
         let release = ReleaseRole::of(object, metadata.as_ref().ok());
         let account = metadata.as_ref().ok().and_then(Metadata::token_account);
         let account =
@@ -268,6 +275,7 @@ impl Inventory {
             mod_revision: pair.mod_revision,
             metadata,
             is_regenerated,
+            layout: self.scope.layout.clone(),
             values: self.values.clone(),
             offset: self.values.borrow_mut().append(&pair.value)?,
         };

@@ -36,7 +36,6 @@ use std::collections::BTreeSet;
 
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
-use almadia_client::key_range::{KeyRange, prefix_range};
 use almadia_kube::{Kind, Layout, Metadata, OwnerReference};
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
@@ -48,6 +47,7 @@ use super::revisions::visit_changes;
 use super::spool::Spool;
 use super::step::{UndoPolicy, UndoStep};
 use super::{current_header, single};
+pub(super) use crate::installation::registry;
 use crate::source::{HistoryPoint, HistorySource};
 use helm::HelmRelease;
 use inventory::{CLAIMS, Entry, Inventory, ObjectScope, SERVICES, VOLUMES};
@@ -91,11 +91,6 @@ pub(super) struct ObjectPlan {
     api: Option<Kubectl>,
     /// Why a write could not be read back. The run ends with this error once the objects have settled.
     unread: Option<CommandError>,
-}
-
-/// Returns the range that contains all of the API server's keys.
-pub(super) fn registry(layout: &Layout) -> KeyRange {
-    prefix_range(layout.prefix().as_bytes())
 }
 
 /// Returns whether to treat the pair as a Kubernetes object. Events are treated as ordinary leased keys.

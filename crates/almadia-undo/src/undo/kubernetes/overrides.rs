@@ -159,6 +159,7 @@ async fn configured(cluster: &Cluster, planner: &Planner) -> Result<BTreeSet<Str
     );
     let (mut pager, mut resources) = (RangePager::new(cluster, &pods, 0, false), BTreeSet::new());
     while let Some(pod) = pager.next().await? {
+        let pod = planner.current.scope.layout.decrypt_pair(&pod);
         for container in items(&field(&pod.value, "/spec/containers")) {
             let words = ["command", "args"]
                 .iter()

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::content::{items, text};
 use super::inventory::Inventory;
+use super::planner::Planner;
 use crate::undo::step::{UndoAction, UndoStep};
 
 /// Maximum number of host bits. The rest of a larger network is ignored, as the API server's IPv6 bitmap does.
@@ -164,11 +165,11 @@ impl AddressPool {
 
 /// Returns the guarded writes that mark the addresses as in use in the API server's bitmaps.
 pub(super) fn reservations(
-    state: &Inventory,
+    planner: &Planner,
     addresses: &[ServiceAddress],
 ) -> Result<Vec<UndoStep>, CommandError> {
     let mut steps = Vec::new();
-    for entry in state.of("ranges") {
+    for entry in planner.current.of("ranges") {
         let Some(mut pool) = AddressPool::from_allocation(&entry.object()?) else {
             continue;
         };
@@ -181,7 +182,7 @@ pub(super) fn reservations(
                 CommandError::failed(format!("cannot reserve the addresses of Services: {error}"))
             })?;
             steps.push(UndoStep {
-                value: value.into(),
+                value: super::readable::encrypt(planner, entry, value.into())?,
                 guard: entry.mod_revision,
                 ..UndoStep::new(&entry.key, UndoAction::Revert, "")
             });

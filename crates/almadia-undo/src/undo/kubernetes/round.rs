@@ -10,7 +10,7 @@ use super::inventory::{Entry, SERVICES, is_container};
 use super::links::UidAssignments;
 use super::order::{self, PlanPosition};
 use super::planner::{ObjectDecision, Planner, WritePurpose};
-use super::{addresses, changes, pools, stalled};
+use super::{addresses, changes, pools, readable, stalled};
 use crate::undo::spool::{Spool, SpoolWriter};
 use crate::undo::step::{UndoAction, UndoStep};
 
@@ -78,6 +78,9 @@ impl RestoreRound {
             {
                 step.details = changes::revert_lines(entry, current, &step.value)?;
             }
+            if step.is_write() {
+                step.value = readable::encrypt(planner, entry, step.value)?;
+            }
             push(UndoStep {
                 stage: if step.frees_space { 0 } else { placement.stage },
                 group: placement.group,
@@ -89,7 +92,7 @@ impl RestoreRound {
         planner.keys_by_uid.extend(renewed);
         Ok(Self {
             steps: steps.finish()?,
-            reservations: pools::reservations(&planner.current, &taken)?,
+            reservations: pools::reservations(planner, &taken)?,
             has_writes,
             purposes,
             is_exposed,

@@ -7,6 +7,7 @@ use almadia_archive::point::{format_point, format_time};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::prefix_range;
+use almadia_kube::internal::aggregated_kinds;
 use almadia_kube::{Metadata, NAMESPACES, ObjectKey, OwnerReference};
 use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
 use almadia_proto::mvccpb::KeyValue;
@@ -268,9 +269,10 @@ impl UndoPointFinder<'_> {
     }
 
     async fn current(&self, key: &Bytes) -> Result<Option<KeyValue>, CommandError> {
-        RangePager::new(self.cluster, &single(key), self.revision, false)
+        let pair = RangePager::new(self.cluster, &single(key), self.revision, false)
             .next_or_newer()
-            .await
+            .await?;
+        Ok(pair.map(|pair| self.request.layout.decrypt_pair(&pair).into_owned()))
     }
 
     /// Returns candidate keys for an owner. References contain the kind, but custom resource keys use the plural name.
@@ -281,7 +283,10 @@ impl UndoPointFinder<'_> {
     ) -> Result<BTreeSet<Bytes>, CommandError> {
         let layout = &self.request.layout;
         let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
-        if let Some(kind) = super::built_in_kind(owner) {
+        let aggregated = aggregated_kinds(layout)
+            .iter()
+            .find(|kind| kind.group == group && kind.kind == owner.kind);
+        if let Some(kind) = super::built_in_kind(owner).or(aggregated) {
             let object = ObjectKey::new(
                 &kind.resource,
                 namespace.filter(|_| kind.is_namespaced),
@@ -338,12 +343,9 @@ impl UndoPointFinder<'_> {
                 (HistoryItem::Timeline(number), _) => timeline = Some(number),
                 (HistoryItem::Notice(notice), Some(last)) => last.notices.push(notice.to_owned()),
                 (HistoryItem::Revision(revision), _) => {
-                    writes.extend(
-                        revision
-                            .changes
-                            .iter()
-                            .filter_map(|change| summarize(revision, change, timeline)),
-                    );
+                    writes.extend(revision.changes.iter().filter_map(|change| {
+                        summarize(revision, &self.request.layout.decrypt_change(change), timeline)
+                    }));
                 }
                 _ => {}
             }

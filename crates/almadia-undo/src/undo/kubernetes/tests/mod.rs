@@ -80,7 +80,7 @@ fn undo(root: &str, earlier: &[&str], current: &[&str]) -> Planner {
     let layout = Layout::new("/registry");
     let scope = ObjectScope {
         range: registry(&layout),
-        layout,
+        layout: layout.into(),
         namespaces: None,
         has_all_services: true,
     };
