@@ -70,17 +70,16 @@ def messages(version: str) -> Iterator[tuple[str, Iterator[str]]]:
 
 def fields() -> Iterator[str]:
     yield "# A message, then NUMBER JSON-NAME CARDINALITY TYPE PRESENCE for each field. See src/schema.rs."
-    merged: dict[str, dict[str, str]] = {}
+    releases: dict[str, list[dict[str, str]]] = {}
     for version in VERSIONS:
         for name, lines in messages(version):
-            # A removed field must not appear as null in the objects of a newer release.
-            kept = [re.sub(" always$", " default", line) if name in merged else line for line in lines]
-            by_number = merged.setdefault(name, {})
-            for line in kept:
-                by_number.setdefault(line.split()[0], line)
-    for name, by_number in merged.items():
+            releases.setdefault(name, []).append({line.split()[0]: line for line in lines})
+    for name, tables in releases.items():
         yield name
-        yield from by_number.values()
+        for number in dict.fromkeys(number for table in tables for number in table):
+            found = [table[number] for table in tables if number in table]
+            # A field must not appear as null in the objects of a release that lacks it.
+            yield found[0] if len(found) == len(tables) else re.sub(" always$", " default", found[0])
 
 
 def kinds() -> Iterator[str]:

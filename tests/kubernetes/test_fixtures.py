@@ -18,10 +18,11 @@ pytestmark = pytest.mark.retry_timeouts
 KEY = "/registry/pods/default/fixture"
 
 
-@pytest.mark.parametrize("version", VERSIONS)
-def test_protobuf_fixtures(start_cluster, version):
+def test_protobuf_fixtures(start_cluster):
     cluster = start_cluster(1)
-    for fixture in sorted(module_directory("api", version).glob("testdata/HEAD/*.pb")):
+    paths = (path for version in VERSIONS for path in module_directory("api", version).glob("testdata/HEAD/*.pb"))
+    # Most fixtures are the same in all releases.
+    for fixture in {path.read_bytes(): path for path in sorted(paths)}.values():
         expected = json.loads(fixture.with_suffix(".json").read_text())
         # Options and responses have no object metadata, and are never stored.
         if "uid" not in expected.get("metadata", {}):
@@ -31,5 +32,5 @@ def test_protobuf_fixtures(start_cluster, version):
             expected["spec"]["volumeClaimTemplates"][0] |= {"apiVersion": "v1", "kind": "PersistentVolumeClaim"}
         expected["metadata"]["resourceVersion"] = str(cluster[0].put(KEY, fixture.read_bytes()))
         actual = json.loads(cli(cluster, "kube", "get", "pod/fixture", "--full", "-o=json").stdout)
-        assert canonical(actual) == canonical(expected), fixture.name
+        assert canonical(actual) == canonical(expected), fixture
     assert cluster[0].get(KEY), "the module has no fixtures"

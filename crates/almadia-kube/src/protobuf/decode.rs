@@ -90,7 +90,7 @@ fn content(name: &str, payload: Option<Payload<'_>>, depth: usize) -> Result<Val
         "meta.v1.fieldsv1" | "pkg.runtime.rawextension" => embedded(wire::bytes(parts()?[0])?, depth)?,
         _ => {
             let mut fields = message(name, wire::bytes(payload)?, None, depth)?;
-            match name.ends_with(".extravalue") {
+            match name.ends_with(".extravalue") || name.ends_with(".attestationvalue") {
                 true => fields.remove("items").unwrap_or(Value::Array(Vec::new())),
                 false => fields.into(),
             }
