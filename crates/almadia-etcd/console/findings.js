@@ -2,6 +2,7 @@
 
 import { get } from "./api.js";
 import { byId, h, show } from "./dom.js";
+import { addressed } from "./shell.js";
 import { hasProblem, setFindings, state } from "./state.js";
 
 const EVERY_MS = 15_000;
@@ -17,7 +18,8 @@ const item = ({ kind, severity, message, advice, commands }) => h("li", { "data-
   h("b", {}, severity), h("div", {}, h("p", {}, message), advice ? h("p", { class: "faint" }, sentence(advice)) : null,
     commands.length > 0 ? h("pre", { class: "command mono" }, commands.join("\n")) : null));
 
-function draw(findings) {
+function draw(received) {
+  const findings = received.map((finding) => ({ ...finding, commands: finding.commands.map(addressed) }));
   const [urgent, notes] = [false, true].map((isNote) => findings.filter(({ severity }) => (severity === "note") === isNote));
   show(byId("notes"), notes.map(({ kind, message }) => h("li", { "data-kind": kind }, sentence(message))));
   // Drawing again would clear a command that the user has selected.

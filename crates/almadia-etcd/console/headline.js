@@ -1,6 +1,7 @@
 // The state of the cluster in one sentence, how to feel about it, and what follows from it.
 
 import { cutPairs, heardBy } from "./links.js";
+import { addressed } from "./shell.js";
 import { hasProblem, isWiped, leader, nameOf, problemOf, state } from "./state.js";
 import { count, list } from "./words.js";
 
@@ -28,7 +29,7 @@ export function headline() {
   const { members } = state.look;
   const own = members.find((member) => member.id === state.own);
   if (own?.report?.isolated && members.length > 1) {
-    return ["strained", `${own.name} is isolated from all its peers by fault injection`, "This member serves this page. It cannot commit writes or report on its peers, which may still be serving. Open another member's console to check, or run “almadia fault heal” to reconnect it."];
+    return ["strained", `${own.name} is isolated from all its peers by fault injection`, `This member serves this page. It cannot commit writes or report on its peers, which may still be serving. Open another member's console to check, or run “${addressed("almadia fault heal")}” to reconnect it.`];
   }
   const voters = members.filter((member) => member.votes);
   const answering = voters.filter((member) => member.report);

@@ -11,6 +11,7 @@ import * as log from "./log.js";
 import * as members from "./members.js";
 import * as requests from "./requests.js";
 import * as resources from "./resources.js";
+import * as route from "./route.js";
 import * as timeline from "./timeline.js";
 import * as usage from "./usage.js";
 import { isSignedIn, onRefused, signIn, signOut } from "./api.js";
@@ -38,12 +39,22 @@ function open(name) {
   else requests.close();
   if (view === "usage") usage.open();
   else usage.close();
-  if (view === "keys") keys.find();
+  if (view === "keys") keys.follow(true);
   if (view === "keys" && changes.isAllowed()) changes.load();
   draw();
 }
 
-const go = (name) => { location.hash = name; };
+function go(name) {
+  if (!views.includes(name)) return;
+  route.push(name, name === "keys" ? keys.asked : {});
+  open(name);
+}
+
+function followUrl() {
+  const before = view;
+  open(route.current().view);
+  if (before === "keys" && view === "keys") keys.follow();
+}
 
 function draw() {
   if (!state.look || document.hidden) return;
@@ -78,6 +89,8 @@ function scheduleDraw() {
 }
 
 function tabs() {
+  // Following this link would replace the view in the URL.
+  document.querySelector(".skip").addEventListener("click", (event) => { event.preventDefault(); byId("main").focus(); });
   const list = document.querySelector("[role=tablist]");
   list.addEventListener("click", (event) => { if (event.target.dataset.view) go(event.target.dataset.view); });
   list.addEventListener("keydown", (event) => {
@@ -94,7 +107,6 @@ function tabs() {
     if (event.key === "/") {
       event.preventDefault();
       go("keys");
-      open("keys");
       byId("finder-prefix").focus();
     }
   });
@@ -123,7 +135,7 @@ function signing() {
       out.hidden = false;
       dialog.close();
       live.again();
-      if (view === "keys") keys.find();
+      if (view === "keys") keys.follow(true);
       if (view === "usage") usage.open();
     } catch (error) { byId("sign-in-error").textContent = error.message; }
   });
@@ -152,6 +164,6 @@ timeline.begin();
 charts.begin();
 onChange(scheduleDraw);
 document.addEventListener("visibilitychange", draw);
-window.addEventListener("hashchange", () => open(location.hash.slice(1)));
-open(location.hash.slice(1));
+window.addEventListener("hashchange", followUrl);
+followUrl();
 live.begin(tell);

@@ -2,6 +2,7 @@
 
 import { decodeFromAddress, encodeForAddress, get, readableName, toBytes } from "./api.js";
 import { byId, h, show, table } from "./dom.js";
+import { addressed } from "./shell.js";
 import { bytes, count, list, plural } from "./words.js";
 
 const EVERY_MS = 2000;
@@ -78,7 +79,7 @@ function drawTop(response = top) {
 }
 
 function drawQuotas({ quotas, total }) {
-  if (quotas.length === 0) return show(byId("quotas"), h("p", { class: "faint" }, "No quotas. Set one with ", h("code", {}, "almadia quota set PREFIX --bytes 1GiB"), "."));
+  if (quotas.length === 0) return show(byId("quotas"), h("p", { class: "faint" }, "No quotas. Set one with ", h("code", {}, addressed("almadia quota set PREFIX --bytes 1GiB")), "."));
   const used = (amount, limit, format) => limit === null ? number(format(amount))
     : h("td", { class: amount >= limit * NEARLY_FULL ? "number error" : "number" }, `${format(amount)} of ${format(limit)}`, meter(amount, limit));
   const row = (quota) => h("tr", {}, h("td", { class: "mono" }, nameOf(quota.prefix)), used(quota.used_bytes, quota.bytes, bytes), used(quota.used_keys, quota.keys, count),

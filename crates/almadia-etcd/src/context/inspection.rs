@@ -37,6 +37,8 @@ pub(crate) enum MemberQuery {
     Activity = 2,
     /// The console's samples of the last hour, as JSON.
     LastHour = 3,
+    /// The errors of those samples, which an earlier release could not parse as part of them.
+    LastHourErrors = 4,
 }
 
 impl<B: ApiBackend> ServiceContext<B> {
@@ -52,6 +54,7 @@ impl<B: ApiBackend> ServiceContext<B> {
                 MemberQuery::Diagnosis,
                 MemberQuery::Activity,
                 MemberQuery::LastHour,
+                MemberQuery::LastHourErrors,
             ]
             .into_iter();
             let (query, shared) = (known.find(|query| encoded[..] == [*query as u8]), shared.clone());
@@ -104,7 +107,8 @@ impl<B: ApiBackend> ServiceContext<B> {
         Some(match query {
             MemberQuery::Diagnosis => self.encoded_facts().await,
             MemberQuery::Activity => self.activity().await?.encode_to_vec().into(),
-            MemberQuery::LastHour => self.last_hour.json().into(),
+            MemberQuery::LastHour => self.last_hour.load_json().into(),
+            MemberQuery::LastHourErrors => self.last_hour.errors_json().into(),
         })
     }
 

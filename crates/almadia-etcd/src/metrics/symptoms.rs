@@ -9,8 +9,9 @@ use almadia_diagnosis::internal::{READ_TEST_KEY, SLOW_REQUEST, is_application_me
 use almadia_pacing::internal::{RecentCount, RecentCounts};
 use almadia_proto::internal::{ServerError, failure_cause};
 use almadia_proto::message;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::codegen::http::HeaderMap;
@@ -19,9 +20,18 @@ use tonic::{Code, Status};
 /// A client that cancels a request after this time has probably timed out.
 const ABANDONED_AFTER: Duration = Duration::from_millis(500);
 
+/// Between two samples of the console, further reasons are counted as `other`.
+const SAMPLED_REASONS_MAX: usize = 8;
+
+/// The number of symptoms by reason.
+pub(crate) type ReasonCounts = BTreeMap<String, u64>;
+
 /// The recent symptoms of the API layer. Clones share state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RecentSymptoms(Arc<RecentCounts<(SymptomKind, String, Option<IpAddr>)>>);
+pub(crate) struct RecentSymptoms {
+    table: Arc<RecentCounts<(SymptomKind, String, Option<IpAddr>)>>,
+    unsampled: Arc<Mutex<ReasonCounts>>,
+}
 
 /// A request without a response. If it is dropped, its client has given up.
 pub(crate) struct ObservedRequest<'a> {
@@ -46,12 +56,25 @@ pub fn symptom(kind: SymptomKind, reason: String, client: Option<IpAddr>, recent
 
 impl RecentSymptoms {
     pub(crate) fn note(&self, kind: SymptomKind, reason: String, client: Option<SocketAddr>) {
-        self.0
+        self.count(&reason);
+        self.table
             .note((kind, reason, client.map(|client| client.ip())), Instant::now());
     }
 
+    fn count(&self, reason: &str) {
+        let mut counts = self.unsampled.lock().unwrap_or_else(PoisonError::into_inner);
+        let fits = counts.len() < SAMPLED_REASONS_MAX || counts.contains_key(reason);
+        let reason = if fits { reason } else { "other" };
+        *counts.entry(reason.to_owned()).or_default() += 1;
+    }
+
+    /// Returns the counts since the last call.
+    pub(crate) fn take_counts(&self) -> ReasonCounts {
+        std::mem::take(&mut self.unsampled.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     pub(crate) fn read(&self) -> Vec<Symptom> {
-        let rows = self.0.read(Instant::now()).into_iter();
+        let rows = self.table.read(Instant::now()).into_iter();
         rows.map(|((kind, reason, client), recent)| symptom(kind, reason, client, recent))
             .collect()
     }
@@ -127,6 +150,17 @@ mod tests {
     use super::*;
     use crate::error::ApiError;
     use crate::metrics::Metrics;
+
+    #[test]
+    fn sample_has_each_symptom_once_and_few_reasons() {
+        let symptoms = RecentSymptoms::default();
+        for number in (0..20).chain([0]) {
+            symptoms.note(SymptomKind::Failed, number.to_string(), None);
+        }
+        let counts = symptoms.take_counts();
+        assert_eq!((counts.len(), counts["0"], counts["other"]), (9, 2, 12));
+        assert!(symptoms.take_counts().is_empty());
+    }
 
     #[tokio::test(start_paused = true)]
     #[rustfmt::skip] // One case a line.

@@ -25,7 +25,7 @@ macro_rules! files {
     };
 }
 
-static LAID_IN: [(&str, &str, &[u8]); 31] = files! {
+static LAID_IN: [(&str, &str, &[u8]); 32] = files! {
     "index.html": HTML,
     "icon.svg": SVG,
     "style/base.css": CSS,
@@ -33,6 +33,7 @@ static LAID_IN: [(&str, &str, &[u8]); 31] = files! {
     "style/picture.css": CSS,
     "main.js": SCRIPT,
     "dom.js": SCRIPT,
+    "route.js": SCRIPT,
     "api.js": SCRIPT,
     "live.js": SCRIPT,
     "state.js": SCRIPT,

@@ -23,6 +23,7 @@ use super::{access, errors, json_response, only_get};
 use crate::backend::ApiBackend;
 use crate::context::{Caller, ServiceContext};
 use almadia_member::access::Freshness;
+use almadia_store::RequiredPermission;
 use files::StaticFile;
 use std::sync::Arc;
 use tonic::Status;
@@ -37,6 +38,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 pub(super) enum ConsoleResource {
     File(&'static StaticFile),
     Stream,
+    User,
     Findings,
     LastHour,
     Changes,
@@ -53,6 +55,7 @@ impl ConsoleResource {
     pub(super) fn of(path: &str) -> Option<Self> {
         match path {
             "/console/stream" => Some(Self::Stream),
+            "/console/user" => Some(Self::User),
             "/console/findings" => Some(Self::Findings),
             "/console/hour" => Some(Self::LastHour),
             "/console/changes" => Some(Self::Changes),
@@ -101,6 +104,7 @@ impl ConsoleResource {
         let json = match self {
             Self::File(file) => return Ok(file.respond(&parts.headers)),
             Self::Stream => return Ok(stream::respond(shared, parts, &root().await?, caller.clone())),
+            Self::User => user(shared, &caller).await?,
             Self::Findings => Box::pin(findings::json(shared, caller)).await?,
             Self::LastHour => last_hour::json(shared, &root().await?).await,
             Self::Changes => changes::json(shared, &caller, query).await?,
@@ -113,6 +117,14 @@ impl ConsoleResource {
         };
         Ok(json_response(StatusCode::OK, json))
     }
+}
+
+/// Names the caller. A page cannot see its client certificate, and needs the name to look up the readable ranges.
+async fn user<B: ApiBackend>(shared: &ServiceContext<B>, caller: &Caller) -> Result<String, Status> {
+    let permit = shared
+        .permit(caller, Freshness::CurrentAuth, RequiredPermission::User)
+        .await?;
+    Ok(serde_json::json!({ "name": permit.actor().map(|actor| &actor.user) }).to_string())
 }
 
 /// Returns the raw, undecoded value of a query parameter.

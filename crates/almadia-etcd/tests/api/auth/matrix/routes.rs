@@ -53,6 +53,7 @@ const PAGES: &[(&str, RequiredPrivilege)] = &[
     ("/metrics", RequiredPrivilege::Public),
     ("/version", RequiredPrivilege::Public),
     ("/debug/vars", RequiredPrivilege::Public),
+    ("/console/user", RequiredPrivilege::AnyUser),
     ("/console/history", RequiredPrivilege::KeyOwner),
     ("/console/findings", RequiredPrivilege::Root),
     ("/console/hour", RequiredPrivilege::Root),
