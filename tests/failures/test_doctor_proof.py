@@ -72,7 +72,7 @@ def test_doctor_limits(bed):
     member, doctor = bed.cluster[0], Doctor(bed)
     leak = bed.probe([member], lambda member: member.try_call("lease/grant", TTL=600))
     doctor.reports("requests_refused", "LeaseGrant", "--max-leases", f"from {LOOPBACK}")
-    doctor.reports("limit_near", "--max-leases", severity="warning")
+    doctor.reports("limit_near", "100 % of --max-leases")
     leak.stop()
     watches = [member.open("watch", create_request={"key": encode("k")}) for _ in range(3)]
     wait_for("the refused watch", lambda: "too many watches" in doctor.almadia("doctor", check=False).stdout)

@@ -115,6 +115,18 @@ impl Security {
         Self::of(arguments, |_| None)
     }
 
+    /// Returns settings for looking at a server's certificate. No request may be sent with them.
+    pub(crate) fn without_verification(&self) -> Self {
+        Self {
+            files: ClientFiles {
+                trust: Trust::Anybody,
+                ..self.files.clone()
+            },
+            is_default: true,
+            connector: Arc::default(),
+        }
+    }
+
     fn of(arguments: &TlsArguments, variable: impl Fn(&str) -> Option<String>) -> Self {
         let variable = |name: &str| variable(name).filter(|text| !text.is_empty());
         let path =

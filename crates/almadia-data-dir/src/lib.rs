@@ -138,11 +138,11 @@ pub fn identity_file(root: &Path, state: InitialState) -> Option<PathBuf> {
 /// Prepares a locked directory for startup: completes an interrupted replacement and rejects ambiguous contents.
 pub fn prepare(root: &Path, state: InitialState) -> Result<(), DiskError> {
     let listing = DataDirListing::read(root)?;
-    let reason = match listing.contents() {
-        DataDirContents::Usable => return steps::run(root, &steps::discard_staged()),
+    match listing.contents() {
+        DataDirContents::Usable => steps::run(root, &steps::discard_staged()),
         DataDirContents::Staged => {
             info!("finishing an interrupted restore or import");
-            return steps::run(root, &steps::move_in(root)?);
+            steps::run(root, &steps::move_in(root)?)
         }
         // etcd's way to replace a member. It is safe without asking: such a member serves nothing before its cluster admits it.
         DataDirContents::MarkerRemoved if state == InitialState::Existing => {
@@ -150,8 +150,16 @@ pub fn prepare(root: &Path, state: InitialState) -> Result<(), DiskError> {
                 "the marker file \"{MEMBER}\" was removed from the data directory; moving the old data to \
                  {SET_ASIDE}/ and joining as a new member"
             );
-            return steps::run(root, &steps::set_aside(root, &listing)?);
+            steps::run(root, &steps::set_aside(root, &listing)?)
         }
+        contents => check_contents(root, contents),
+    }
+}
+
+/// Fails unless a member can start with the data in the directory.
+fn check_contents(root: &Path, contents: DataDirContents) -> Result<(), DiskError> {
+    let reason = match contents {
+        DataDirContents::Usable | DataDirContents::Staged => return Ok(()),
         DataDirContents::MarkerRemoved => format!(
             "the marker file \"{MEMBER}\" was removed, but the old data is still present, because Almadia stores \
              its data next to that file. To start without data, empty the whole directory. To keep the data, delete \
@@ -248,4 +256,9 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskEr
 #[doc(hidden)]
 pub mod internal {
     pub use crate::stopped::copied_bytes;
+
+    /// Fails if a restart would reject the directory of a running member, or set its data aside.
+    pub fn check_directory(root: &std::path::Path) -> Result<(), almadia_disk::DiskError> {
+        crate::check_contents(root, crate::DataDirListing::read(root)?.contents())
+    }
 }

@@ -16,6 +16,8 @@ pub struct StopVerdict {
     pub is_safe: bool,
     /// The verdict and its reason, without control characters.
     pub message: String,
+    /// The member's ID, or 0 if the members cannot be listed.
+    pub member_id: u64,
 }
 
 /// Judges the stop of the member with this name or hexadecimal ID, given the findings that the operator has not ignored.
@@ -29,9 +31,9 @@ pub fn can_stop(facts: &ClusterFacts, findings: &[Finding], name: &str) -> Resul
     let matches = listed
         .clone()
         .filter(|member| member.name == name || Some(member.id) == id);
-    let outcome = match Vec::from_iter(matches)[..] {
-        [member] => judge(&cluster, findings, member),
-        [] if !cluster.is_listed() => Err("the members cannot be listed".to_owned()),
+    let (member_id, outcome) = match Vec::from_iter(matches)[..] {
+        [member] => (member.id, judge(&cluster, findings, member)),
+        [] if !cluster.is_listed() => (0, Err("the members cannot be listed".to_owned())),
         [] => {
             return Err(format!(
                 "no member is named {name}; the members are {}",
@@ -45,6 +47,7 @@ pub fn can_stop(facts: &ClusterFacts, findings: &[Finding], name: &str) -> Resul
         }
     };
     Ok(StopVerdict {
+        member_id,
         is_safe: outcome.is_ok(),
         message: without_controls(&match outcome {
             Ok(reason) => format!("{name} can be stopped: {reason}"),
@@ -63,7 +66,8 @@ fn judge(
     }
     let endangers = |finding: &&Finding| {
         finding.endangers_restart
-            || finding.kind == "cannot_restart" && finding.member.as_ref() == Some(&stopped.name)
+            || ["cannot_restart", "files_lost"].contains(&finding.kind)
+                && finding.member.as_ref() == Some(&stopped.name)
     };
     if stopped.presence == Presence::Running
         && let Some(finding) = findings.iter().find(endangers)

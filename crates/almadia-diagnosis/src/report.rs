@@ -104,6 +104,14 @@ pub(crate) struct BackupReport {
     pub(crate) succeeded_at: [Option<f64>; 2],
 }
 
+/// The state of a continuous backup. It remembers gaps and dropped points until it restarts.
+pub(crate) struct BackupJobReport {
+    pub(crate) lag_seconds: f64,
+    pub(crate) is_full: bool,
+    pub(crate) has_gap: bool,
+    pub(crate) is_shortened: bool,
+}
+
 pub(crate) const BACKUP_TASKS: [&str; 2] = ["create", "verify"];
 
 pub(crate) struct PrefixQuota {

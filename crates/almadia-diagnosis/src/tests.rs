@@ -1,5 +1,6 @@
 //! Tests the rules on a cluster of three members, and compares them with the documentation.
 
+mod alerts;
 mod etcd;
 mod proof;
 mod symptoms;
@@ -271,6 +272,8 @@ fn quorum_never_relies_on_a_member_that_did_not_report() {
     stop(&mut facts, 2, "");
     facts.members[2].error = "no route".to_owned();
     check(&facts, "endpoint_unreachable:c?", "c");
+    facts.members[2].error_cause = FailureCause::Tls.into();
+    check(&facts, "endpoint_unreachable:c", "c");
     assert!(can_stop(&facts, &[], "x").unwrap_err().ends_with("a, b, c"));
 }
 
@@ -453,20 +456,13 @@ fn thresholds_agree_with_alerts_and_runbooks() {
     }
 }
 
-#[test]
-fn manual_has_a_counterpart_of_every_alert() {
-    for alert in ALERTS
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("- alert: "))
-    {
-        assert!(MANUAL.contains(&format!("#{})", alert.to_lowercase())), "{alert}");
-    }
-}
-
 /// A misspelled or renamed metric would silently disable its rule.
 #[test]
 fn adapter_reads_only_exported_metrics() {
-    let exported = include_str!("../../../docs/operating/metric-names.txt");
+    let exported = concat!(
+        include_str!("../../../docs/operating/metric-names.txt"),
+        include_str!("../../almadia-backup/src/follow/monitor.rs")
+    );
     let sources = [include_str!("adapter/mod.rs"), include_str!("adapter/scrapes.rs")];
     let only_etcd = ["etcd_server_go_version", "etcd_debugging_mvcc_db_compaction_last"];
     let literals = sources.iter().flat_map(|source| source.split(['"', '{']));
@@ -497,7 +493,7 @@ fn member_without_files_must_be_saved_once_the_quorum_is_lost() {
     };
     let [one, _, mut all] = [2, 1, 0].map(&mut lose);
     all.leader_view = None;
-    check(&one, "files_lost:c no_failure_tolerance", "c");
+    check(&one, "files_lost:c no_failure_tolerance", "");
     check(&all, "files_lost:a files_lost:b files_lost:c no_quorum", "");
     let advises_snapshot =
         |facts| format!("{:?}", findings(facts)).contains("snapshot save c.db --endpoints c:1");

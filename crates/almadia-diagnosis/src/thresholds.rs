@@ -16,6 +16,7 @@ pub(crate) const ELECTION_WINDOW_MINUTES: u64 = 15;
 pub(crate) const INDEX_SHARE: f64 = 0.75;
 pub(crate) const PREFIX_QUOTA_SHARE: f64 = 0.8;
 pub(crate) const BACKUP_AGE_SECONDS: f64 = 36.0 * 3600.0;
+pub(crate) const BACKUP_LAG_SECONDS: f64 = 60.0;
 pub(crate) const CERTIFICATE_DAYS: f64 = 14.0;
 
 // No alert covers the following.

@@ -12,6 +12,7 @@ mod corruption_check;
 mod database_size;
 pub mod event_log;
 pub mod fair_queue;
+mod file_test;
 mod forward;
 mod gate;
 pub mod handshake;
@@ -68,7 +69,7 @@ pub mod internal {
     pub use crate::access::leader_check::is_administrator;
     pub use crate::membership::change_client::{MembershipChange, change_membership};
     pub use crate::metrics::{MemberLoad, load};
-    pub use crate::overview::inspection::dial_cause;
+    pub use crate::overview::inspection::{dial_cause, test_data_files};
     pub use crate::propose::propose;
     pub use crate::request_error::{RequestError, Shortage};
     pub use crate::settings::{ExpectedSetting, SettingChange, change_setting};

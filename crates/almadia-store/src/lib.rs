@@ -75,6 +75,7 @@ pub use watch::WatchHub;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::auth::may_read_some;
+    pub use crate::disk::checkpoint_files::{CheckpointFile, checkpoint_files};
     pub use crate::disk::lost_files::{detach, lost_file};
     pub use crate::watch::grace::advance_watch_clock;
 }

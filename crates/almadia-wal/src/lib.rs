@@ -22,6 +22,7 @@ mod segment_pool;
 mod tail;
 mod thread;
 mod types;
+mod verify;
 mod wal;
 mod writer;
 
@@ -41,6 +42,7 @@ pub use released::*;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::segment_pool::{erase_sealed, lost_segment, seal};
+    pub use crate::verify::verify_segments;
 }
 
 #[cfg(test)]

@@ -142,7 +142,7 @@ pub(crate) fn scan(disk: &dyn Disk, files: &LogFiles) -> Result<Option<LogScan>,
     Ok(scan)
 }
 
-fn open_segment(disk: &dyn Disk, sequence: u64) -> Result<(Segment, SegmentHeader), WalError> {
+pub(crate) fn open_segment(disk: &dyn Disk, sequence: u64) -> Result<(Segment, SegmentHeader), WalError> {
     let name = segment::segment_name(sequence);
     let file: Arc<dyn DiskFile> = Arc::from(disk.open_for_log(&name)?);
     // A header is synced before its file gets a segment's name, so an invalid header is never torn.

@@ -96,7 +96,7 @@ impl Wal {
             .map(drop)
     }
 
-    fn lock_maintenance(&self) -> MutexGuard<'_, Option<UnfinishedSpare>> {
+    pub(crate) fn lock_maintenance(&self) -> MutexGuard<'_, Option<UnfinishedSpare>> {
         self.shared
             .maintenance
             .lock()

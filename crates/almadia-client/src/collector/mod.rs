@@ -28,7 +28,7 @@ use futures_util::future::{join_all, select_ok};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Response, Status};
 
-pub(crate) use self::observe::scrape;
+pub(crate) use self::observe::{backup_job, scrape};
 use crate::broadcast::EndpointResponse;
 use crate::cluster::{Cluster, RetryPolicy};
 use crate::dial::when_serving;
@@ -164,7 +164,13 @@ async fn examine(cluster: &Cluster, address: &Address, scope: Scope) -> Endpoint
     let mut report = report.unwrap_or_else(failed);
     report.own.endpoint.clone_from(&address.authority);
     if report.own.symptom_window_ms == 0 {
-        observe::complete(&mut report.own, address, scrape, deadline).await;
+        // Only etcd has a status but no health, and no metric of its certificates.
+        let etcd_id = member_id(&report.own).filter(|_| report.own.health.is_none());
+        let etcd = report.listed.iter().find(|member| Some(member.id) == etcd_id);
+        ((), report.own.peer_certificate_expiry_seconds) = tokio::join!(
+            observe::complete(&mut report.own, address, scrape, deadline),
+            async { observe::peer_certificate_expiry(etcd?, cluster.security(), deadline).await }
+        );
     }
     if !is_running(&report.own) && report.own.error.is_empty() {
         report.own.error = std::mem::take(&mut report.own.inspection_error);

@@ -6,8 +6,8 @@ use almadia_diagnosis::internal::{READ_TEST_KEY, READ_TEST_MAX, add_second_scrap
 use almadia_diagnosis::{is_running, metric_samples};
 use almadia_net::tls::certificate::CertificateInfo;
 use almadia_proto::almadia_v1::{MemberFacts, TestResult};
-use almadia_proto::etcdserverpb::RangeRequest;
 use almadia_proto::etcdserverpb::kv_client::KvClient;
+use almadia_proto::etcdserverpb::{Member, RangeRequest};
 use almadia_proto::internal::ServerError;
 use almadia_proto::message;
 use tokio::net::TcpStream;
@@ -18,6 +18,7 @@ use super::{RESPONSE_BYTES_MAX, until};
 use crate::error_class::without_origin;
 use crate::global::Address;
 use crate::login::Connection;
+use crate::security::Security;
 use crate::startup_probe;
 
 /// The time between two scrapes, unless the timeout is too short for it.
@@ -36,8 +37,17 @@ pub(crate) async fn scrape(address: &Address, deadline: Instant) -> Option<Scrap
     let (_, text) = response.split_once("\r\n\r\n")?;
     // The last line may be cut.
     let (text, _) = text.rsplit_once('\n')?;
-    text.contains("# TYPE etcd_")
+    (text.contains("# TYPE etcd_") || text.contains("# TYPE almadia_"))
         .then(|| (Instant::now(), metric_samples(text)))
+}
+
+/// Reads the metrics of `almadia backup follow`. There are none if it does not respond.
+pub(crate) async fn backup_job(address: &Address, limit: Duration) -> MemberFacts {
+    let (_, metrics) = scrape(address, Instant::now() + limit).await.unzip();
+    message!(MemberFacts {
+        endpoint: address.authority.clone(),
+        metrics: metrics.unwrap_or_default()
+    })
 }
 
 /// Adds the metrics, what a second scrape reveals, and the expiry of the certificate.
@@ -84,10 +94,29 @@ pub(super) async fn test_read(connection: Connection, deadline: Instant) -> Opti
     Some(message!(TestResult { error }))
 }
 
+/// Peers often have a CA of their own. With TLS 1.3, the handshake completes before etcd rejects this client.
+pub(super) async fn peer_certificate_expiry(
+    member: &Member,
+    security: &Security,
+    deadline: Instant,
+) -> Option<i64> {
+    let url = member.peer_ur_ls.iter().find(|url| url.starts_with("https:"))?;
+    let address = crate::global::address(url, &security.without_verification()).ok()?;
+    timeout_at(
+        deadline.min(Instant::now() + SCRAPE_INTERVAL),
+        certificate_expiry(&address),
+    )
+    .await
+    .ok()?
+}
+
 async fn certificate_expiry(address: &Address) -> Option<i64> {
     let stream = TcpStream::connect(&address.authority).await.ok()?;
     let connector = address.security.connector().ok()?;
-    let stream = connector.connect(address.host(), stream, &[b"h2"]).await.ok()?;
+    let stream = connector
+        .connect(address.host(), stream, &[b"h2", b"http/1.1"])
+        .await
+        .ok()?;
     Some(
         CertificateInfo::read(stream.get_ref().1.peer_certificates()?.first()?)
             .ok()?

@@ -2,18 +2,22 @@
 
 mod addressing;
 mod bundle;
+mod data_files;
 mod redaction;
 mod render;
 
 use std::path::PathBuf;
 
-use almadia_diagnosis::Severity;
+use almadia_diagnosis::{Finding, Severity};
+use almadia_proto::almadia_v1::ClusterFacts;
 
 use crate::cluster::Cluster;
 use crate::collector;
 use crate::error::{CommandError, EXIT_FAILED};
 use crate::file_argument::is_stdout;
+use crate::global::address;
 use crate::output::{Report, tell_line};
+use crate::security::{Security, TlsArguments};
 
 /// The arguments of `almadia doctor`.
 #[derive(Clone, Debug, clap::Args)]
@@ -42,6 +46,9 @@ pub struct DoctorArguments {
     /// Examine this bundle instead of a cluster. Use - for standard input.
     #[arg(long, value_name = "FILE", conflicts_with = "bundle")]
     from: Option<PathBuf>,
+    /// Also examine the continuous backup that has this --metrics-address.
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "from")]
+    backup_metrics: Option<String>,
     /// Disregard these kinds of findings, such as slow_link between distant sites.
     #[arg(long, value_name = "KIND", value_delimiter = ',')]
     ignore: Vec<String>,
@@ -56,20 +63,14 @@ pub async fn run(
         Some(path) => (bundle::read(path)?, Vec::new()),
         None => {
             let cluster = connect()?;
-            (collector::inspect(&cluster).await?, cluster.addresses().to_vec())
+            (collect(arguments, &cluster).await?, cluster.addresses().to_vec())
         }
     };
     if let Some(path) = &arguments.bundle {
         bundle::write(path, facts.clone(), arguments.key_names)?;
         tell_line(&format!("wrote the bundle to {}", path.display()));
     }
-    let mut findings = almadia_diagnosis::findings(&facts);
-    findings.retain(|finding| {
-        !arguments
-            .ignore
-            .iter()
-            .any(|kind| kind.trim().replace('-', "_") == finding.kind)
-    });
+    let mut findings = findings(arguments, &facts);
     addressing::address_commands(&mut findings, &facts, &given);
     let verdict = arguments
         .can_stop
@@ -88,4 +89,36 @@ pub async fn run(
         report.exit_code = EXIT_FAILED;
     }
     Ok(report)
+}
+
+async fn collect(arguments: &DoctorArguments, cluster: &Cluster) -> Result<ClusterFacts, CommandError> {
+    let plain = Security::ignoring_environment(&TlsArguments::default());
+    let job = arguments
+        .backup_metrics
+        .as_ref()
+        .map(|url| address(url.trim().trim_end_matches("/metrics"), &plain));
+    let job = job.transpose()?;
+    let (facts, backup_job) = tokio::join!(collector::inspect(cluster), async {
+        Some(collector::backup_job(job.as_ref()?, cluster.timeout()).await)
+    });
+    let mut facts = facts?;
+    if let Some(name) = &arguments.can_stop
+        && let Ok(verdict) = almadia_diagnosis::can_stop(&facts, &findings(arguments, &facts), name)
+        && verdict.is_safe
+    {
+        data_files::test(cluster, &mut facts, verdict.member_id).await?;
+    }
+    facts.backup_job = backup_job;
+    Ok(facts)
+}
+
+fn findings(arguments: &DoctorArguments, facts: &ClusterFacts) -> Vec<Finding> {
+    let mut findings = almadia_diagnosis::findings(facts);
+    findings.retain(|finding| {
+        !arguments
+            .ignore
+            .iter()
+            .any(|kind| kind.trim().replace('-', "_") == finding.kind)
+    });
+    findings
 }

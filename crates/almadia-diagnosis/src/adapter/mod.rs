@@ -14,8 +14,8 @@ use almadia_proto::internal::{failure_cause, link_failure_cause};
 use almadia_proto::message;
 
 use crate::report::{
-    Alarm, BACKUP_TASKS, BackupReport, HealthProblem, MemberReport, PrefixQuota, ProcessReport, RaftReport,
-    SizeReport, SlowOperations, StorageReport, WitnessState,
+    Alarm, BACKUP_TASKS, BackupJobReport, BackupReport, HealthProblem, MemberReport, PrefixQuota,
+    ProcessReport, RaftReport, SizeReport, SlowOperations, StorageReport, WitnessState,
 };
 use samples::{active_labels, by_peer, is_set, samples, value};
 pub use samples::{hide_prefixes, metric_samples};
@@ -193,14 +193,18 @@ fn sizes(facts: &MemberFacts, etcd_status: Option<&StatusResponse>) -> SizeRepor
 }
 
 fn process(facts: &MemberFacts) -> ProcessReport {
-    let presented = facts.certificate_expiry_seconds;
+    let presented = [
+        ("server", facts.certificate_expiry_seconds),
+        ("peer", facts.peer_certificate_expiry_seconds),
+    ]
+    .into_iter();
     ProcessReport {
         started_at: value(facts, "process_start_time_seconds"),
         cpu_seconds: value(facts, "process_cpu_seconds_total"),
         open_files: value(facts, "process_open_fds").zip(value(facts, "process_max_fds")),
         certificate_expiry: samples(facts, "almadia_certificate_expiry_timestamp_seconds")
             .map(|expiry| (expiry.label().to_owned(), expiry.value))
-            .chain(presented.map(|seconds| ("server".to_owned(), seconds as f64)))
+            .chain(presented.filter_map(|(purpose, seconds)| Some((purpose.to_owned(), seconds? as f64))))
             .min_by(|one, other| one.1.total_cmp(&other.1)),
     }
 }
@@ -215,6 +219,16 @@ fn backups(facts: &MemberFacts) -> BackupReport {
         failed_at: BACKUP_TASKS.map(|task| last("failure", task)),
         succeeded_at: BACKUP_TASKS.map(|task| last("success", task)),
     }
+}
+
+/// Returns `None` unless the facts are those of a running `almadia backup follow`.
+pub(crate) fn backup_job(facts: &MemberFacts) -> Option<BackupJobReport> {
+    Some(BackupJobReport {
+        lag_seconds: value(facts, "almadia_backup_follow_lag_seconds")?,
+        is_full: is_set(facts, "almadia_backup_follow_full"),
+        has_gap: is_set(facts, "almadia_backup_follow_gaps_total"),
+        is_shortened: is_set(facts, "almadia_backup_follow_shortened_total"),
+    })
 }
 
 fn prefix_quotas(facts: &MemberFacts) -> Vec<PrefixQuota> {

@@ -89,6 +89,8 @@ fn failed_calls(calls: MetricSample<'_>, is_throttled: bool) -> Option<(SymptomK
         "ResourceExhausted" => SymptomKind::Refused,
         "PermissionDenied" => SymptomKind::Denied,
         "InvalidArgument" if method == "Authenticate" => SymptomKind::Denied,
+        // A request that is too large, or has too many operations.
+        "InvalidArgument" if ["Put", "Txn"].contains(&method) => SymptomKind::Refused,
         _ => return None,
     };
     Some((symptom, format!("{method}: {code}"), calls.value))

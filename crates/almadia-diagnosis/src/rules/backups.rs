@@ -5,7 +5,7 @@ use crate::finding::Finding;
 use crate::finding::Severity::{Note, Problem, Warning};
 use crate::report::BACKUP_TASKS;
 use crate::text::{ago, duration};
-use crate::thresholds::BACKUP_AGE_SECONDS;
+use crate::thresholds::{BACKUP_AGE_SECONDS, BACKUP_LAG_SECONDS};
 
 pub(super) fn failing(cluster: &ClusterState<'_>) -> Option<Finding> {
     BACKUP_TASKS.into_iter().enumerate().find_map(|(at, task)| {
@@ -39,10 +39,14 @@ pub(super) fn age(cluster: &ClusterState<'_>) -> Option<Finding> {
         } else {
             String::new()
         };
+        let unchecked = match cluster.facts.backup_job {
+            Some(_) => "",
+            None => "; --backup-metrics would check its archive",
+        };
         Finding::new(
             Note,
             "backup",
-            format!("a continuous backup is reading from {sources}{snapshot}"),
+            format!("a continuous backup is reading from {sources}{snapshot}{unchecked}"),
         )
     } else if cluster.now_seconds() - taken_at.max(started_at) > BACKUP_AGE_SECONDS {
         Finding::new(Warning, "backup_old", last)
@@ -51,6 +55,25 @@ pub(super) fn age(cluster: &ClusterState<'_>) -> Option<Finding> {
     } else {
         Finding::new(Note, "backup", last)
     })
+}
+
+#[rustfmt::skip] // One finding a line.
+pub(super) fn continuous(cluster: &ClusterState<'_>) -> Vec<Finding> {
+    let Some(facts) = &cluster.facts.backup_job else { return Vec::new() };
+    let finding = |severity, kind, predicate: &str, advice: &str| {
+        Finding::new(severity, kind, format!("the continuous backup at {} {predicate}", facts.endpoint)).advise(advice)
+    };
+    let Some(job) = crate::adapter::backup_job(facts) else {
+        return vec![finding(Problem, "archive_stopped", "serves no metrics", "check the address, and start 'almadia backup follow' before the history is compacted")];
+    };
+    let lags = format!("lags by {}", duration((job.lag_seconds * 1000.0) as u64));
+    let findings = [
+        job.is_full.then(|| finding(Problem, "archive_full", "waits for space", "free space on its volume, or raise --max-size")),
+        (job.lag_seconds > BACKUP_LAG_SECONDS).then(|| finding(Problem, "archive_lagging", &lags, "read the cause in the job's log")),
+        job.has_gap.then(|| finding(Warning, "archive_gap", "has missed changes since its start", "'almadia backup list' shows what can be restored")),
+        job.is_shortened.then(|| finding(Warning, "archive_shortened", "has dropped its oldest points for lack of space", "give it more space, or shorten --keep-for")),
+    ];
+    findings.into_iter().flatten().collect()
 }
 
 pub(super) fn undo_reach(cluster: &ClusterState<'_>) -> Option<Finding> {

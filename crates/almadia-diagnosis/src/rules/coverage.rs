@@ -23,6 +23,8 @@ pub(super) fn not_inspected(cluster: &ClusterState<'_>) -> Option<Finding> {
 
 fn gaps(member: &MemberState<'_>) -> Option<String> {
     let (facts, host) = (member.facts, member.facts.host.as_ref());
+    let mut peer_urls = facts.member.iter().flat_map(|member| &member.peer_ur_ls);
+    let has_peer_certificate = member.report.is_etcd && peer_urls.any(|url| url.starts_with("https:"));
     let checks = [
         ("reads", member.read_error().is_some()),
         ("metrics", member.report.has_metrics),
@@ -37,6 +39,10 @@ fn gaps(member: &MemberState<'_>) -> Option<String> {
         (
             "new peer connections, DNS",
             host.is_some() && facts.inspection_error.is_empty(),
+        ),
+        (
+            "the peer certificate",
+            !has_peer_certificate || facts.peer_certificate_expiry_seconds.is_some(),
         ),
         ("the files for a restart", member.restart_error().is_some()),
     ];

@@ -4,7 +4,7 @@ use almadia_metrics::format_size;
 
 use crate::facts::{ClusterState, MemberState};
 use crate::finding::Finding;
-use crate::finding::Severity::Warning;
+use crate::finding::Severity::{Problem, Warning};
 use crate::thresholds::LIMIT_SHARE;
 
 /// A shared volume may be mostly used, and still have this much free space, and enough for the data to double.
@@ -36,11 +36,19 @@ pub(super) fn near(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Fin
         .iter()
         .map(|limit| (&*limit.name, Some((limit.used as f64, limit.max as f64))));
     let counts = counts.chain([("open files", report.process.open_files)]);
+    // Clients may then wait without an error. At the limit of connections, idle ones make room.
+    let is_reached = counts.clone().any(|(name, usage)| {
+        name != "--max-client-connections" && usage.is_some_and(|(used, max)| max > 0.0 && used >= max)
+    });
     let mut near = Vec::from_iter(counts.filter_map(|usage| describe(usage, |count| count.to_string())));
     near.extend(sizes.into_iter().filter_map(|usage| describe(usage, format_size)));
     (!near.is_empty()).then(|| {
         member
-            .finding(Warning, "limit_near", format!("uses {}", near.join(", and ")))
+            .finding(
+                if is_reached { Problem } else { Warning },
+                "limit_near",
+                format!("uses {}", near.join(", and ")),
+            )
             .advise("look for a client that leaks or hoards, or raise the limit, before requests are refused")
     })
 }

@@ -126,11 +126,17 @@ pub(super) fn endpoint_unreachable(cluster: &ClusterState<'_>, member: &MemberSt
         Presence::Down if is_stray(cluster, member) => "is advertised by no member, and does not respond",
         _ => return None,
     };
+    // A lack of a route may be this client's alone, but here it has reached a member that fails it.
+    let is_broken = member.presence == Presence::Running
+        && matches!(
+            member.report.error_cause,
+            FailureCause::Tls | FailureCause::Timeout
+        );
     let is_served = cluster.running().any(|other| other.facts.error.is_empty());
     Some(
         member
             .finding(
-                if is_served { Warning } else { Problem },
+                if is_served && !is_broken { Warning } else { Problem },
                 "endpoint_unreachable",
                 format!("{state}: {}", member.facts.error),
             )
@@ -186,6 +192,33 @@ pub(super) fn size_differs(cluster: &ClusterState<'_>) -> Option<Finding> {
     })
 }
 
+/// A cluster on loopback addresses is on one machine by design.
+pub(super) fn on_one_host(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let host = |member: &MemberState<'_>| {
+        let url = member.facts.member.as_ref()?.peer_ur_ls.first()?;
+        let is_local = ["//127.", "//localhost:", "//[::1]"]
+            .iter()
+            .any(|host| url.contains(host));
+        Some(member.facts.host.as_ref()?.boot_id.clone())
+            .filter(|id| member.votes && !is_local && !id.is_empty())
+    };
+    let mut groups = cluster.members().filter_map(host).map(|id| {
+        Vec::from_iter(
+            cluster
+                .members()
+                .filter(|member| host(member).as_ref() == Some(&id)),
+        )
+    });
+    let message = format!(
+        "these voters run on one machine: {}",
+        names(groups.find(|group| group.len() > 1)?)
+    );
+    Some(
+        Finding::new(Warning, "members_on_one_host", message)
+            .advise("move them apart, because they fail together"),
+    )
+}
+
 pub(super) fn cannot_restart(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
     let error = member.restart_error().filter(|error| !error.is_empty())?;
     Some(
@@ -195,7 +228,7 @@ pub(super) fn cannot_restart(_: &ClusterState<'_>, member: &MemberState<'_>) -> 
                 "cannot_restart",
                 format!("could not return with the files now on its disk: {error}"),
             )
-            .advise("repair the file, and keep the member running until then"),
+            .advise("keep the member running until the file is repaired. If it is a data file, replace the member"),
     )
 }
 

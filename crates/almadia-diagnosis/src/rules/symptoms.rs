@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use almadia_proto::almadia_v1::{Symptom, SymptomKind};
+use almadia_proto::almadia_v1::{FailureCause, Symptom, SymptomKind};
 
 use crate::facts::{ClusterState, MemberState};
 use crate::finding::Finding;
@@ -40,8 +40,11 @@ const KINDS: [(SymptomKind, &str, &str, &str); 8] = [
 
 /// A member without a leader has a finding of its own.
 pub(super) fn not_serving(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    // A member that is too busy to report its tests would otherwise have no symptom at all.
+    let is_late = member.report.inspection_error_cause == FailureCause::Timeout;
     let error = member
         .read_error()
+        .or(is_late.then_some(&*member.facts.inspection_error))
         .filter(|error| !error.is_empty() && member.is_working())?;
     Some(member.fault("not_serving", format!("does not complete a linearizable read: {error}")).advise(
         "wait if it has just returned. Otherwise it does not receive or apply entries, or the leader lacks a quorum: \
@@ -53,7 +56,7 @@ pub(super) fn recent(cluster: &ClusterState<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (kind, name, description, advice) in KINDS {
         for member in cluster.members() {
-            let rows = rows(member, kind);
+            let rows = rows(cluster, member, kind);
             let Some(age_ms) = rows.iter().map(|row| row.age_ms).min() else {
                 continue;
             };
@@ -63,7 +66,7 @@ pub(super) fn recent(cluster: &ClusterState<'_>) -> Vec<Finding> {
                 by_reason(&rows)
             );
             let finding = member
-                .finding(severity(kind, &rows), name, predicate)
+                .finding(severity(cluster, kind, &rows), name, predicate)
                 .advise(advice);
             // The clients of a stopped member need new connections.
             findings.push(match (kind, finding.severity) {
@@ -82,12 +85,12 @@ pub(super) fn are_clients_suffering(cluster: &ClusterState<'_>) -> bool {
         .any(|kind| {
             cluster
                 .members()
-                .any(|member| severity(kind, &rows(member, kind)) == Problem)
+                .any(|member| severity(cluster, kind, &rows(cluster, member, kind)) == Problem)
         })
 }
 
 /// Returns a member's symptoms of one kind, the most frequent first. A client's own mistake counts only if it lasts.
-fn rows<'a>(member: &MemberState<'a>, kind: SymptomKind) -> Vec<&'a Symptom> {
+fn rows<'a>(cluster: &ClusterState<'_>, member: &MemberState<'a>, kind: SymptomKind) -> Vec<&'a Symptom> {
     let seconds_min = match kind {
         SymptomKind::Denied => LASTING_DENIAL_SECONDS,
         SymptomKind::HandshakeFailed => LASTING_SECONDS,
@@ -95,23 +98,26 @@ fn rows<'a>(member: &MemberState<'a>, kind: SymptomKind) -> Vec<&'a Symptom> {
     };
     let of_host = member.facts.host.iter().flat_map(|host| &host.symptoms);
     let mut rows = Vec::from_iter(member.facts.symptoms.iter().chain(of_host));
-    rows.retain(|row| row.kind() == kind && seconds(row) >= seconds_min);
+    rows.retain(|row| row.kind() == kind && seconds(cluster, row) >= seconds_min);
     rows.sort_by_key(|row| (Reverse(row.count), row.age_ms));
     rows
 }
 
-fn seconds(row: &Symptom) -> u64 {
+fn seconds(cluster: &ClusterState<'_>, row: &Symptom) -> u64 {
+    // Scrapes have no clients either, and one client's requests spread over members and methods.
+    let all = cluster.members().flat_map(|member| &member.facts.symptoms);
+    let alike = all.filter(|other| other.kind == row.kind && other.seconds_count == 0);
     match row.seconds_count {
-        0 => row.count / OCCURRENCES_PER_SECOND,
+        0 => alike.fold(0, |sum, other| other.count.saturating_add(sum)) / OCCURRENCES_PER_SECOND,
         count => count.into(),
     }
 }
 
-fn severity(kind: SymptomKind, rows: &[&Symptom]) -> Severity {
+fn severity(cluster: &ClusterState<'_>, kind: SymptomKind, rows: &[&Symptom]) -> Severity {
     let current = rows.iter().filter(|row| row.age_ms <= CURRENT_MS);
     // Many clients may each fail rarely, as with long timeouts.
     let last_seconds = BTreeSet::from_iter(current.clone().map(|row| row.age_ms / 1000));
-    match (kind, current.map(|row| seconds(row)).max()) {
+    match (kind, current.map(|row| seconds(cluster, row)).max()) {
         (SymptomKind::Throttled | SymptomKind::Logged, _) | (_, None) => Warning,
         (SymptomKind::ConnectionRefused, _) => Problem,
         (_, Some(seconds)) if seconds.max(last_seconds.len() as u64) >= LASTING_SECONDS => Problem,

@@ -18,6 +18,8 @@ fn survivor_must_have_served_and_synced() {
     facts.members[2].read_test = None;
     check(&facts, "", "c");
     assert!(!has_served(&facts));
+    facts.members[2].inspection_error = "timed out waiting for a response".to_owned();
+    check(&facts, "not_serving:c not_inspected?", "c");
     facts = healthy();
     host(&mut facts, 2).sync_ms = None;
     check(&facts, "", "c");

@@ -7,7 +7,7 @@ use crate::backend::{ApiBackend, ClusterMember, EventKind};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
 use almadia_diagnosis::internal::READ_TEST_MAX;
-use almadia_member::internal::{DialCause, dial_cause};
+use almadia_member::internal::{DialCause, dial_cause, test_data_files};
 use almadia_member::overview::MemberInspector;
 use almadia_pacing::internal::RECENT_WINDOW;
 use almadia_proto::message;
@@ -33,6 +33,8 @@ const ACTIVITY_ROWS: usize = 10;
 pub(crate) enum MemberQuery {
     /// An encoded `MemberFacts`.
     Diagnosis = 1,
+    /// An encoded `TestResult`.
+    DataFiles = 5,
     /// An encoded `TopResponse`.
     Activity = 2,
     /// The console's samples of the last hour, as JSON.
@@ -52,6 +54,7 @@ impl<B: ApiBackend> ServiceContext<B> {
         inspector.set_query_handler(Box::new(move |encoded| {
             let mut known = [
                 MemberQuery::Diagnosis,
+                MemberQuery::DataFiles,
                 MemberQuery::Activity,
                 MemberQuery::LastHour,
                 MemberQuery::LastHourErrors,
@@ -95,6 +98,23 @@ impl<B: ApiBackend> ServiceContext<B> {
         join_all(responses).await
     }
 
+    /// Has a member read its data files. The time depends on their size, so only the client limits it.
+    pub(crate) async fn query_data_files(&self, _: &RootPermit, id: u64) -> Option<pb::TestResult> {
+        let (status, query) = (self.backend.unchecked.status(), MemberQuery::DataFiles);
+        let member = status.members.iter().find(|member| member.id.get() == id)?;
+        let response = match member.id == status.member {
+            true => self.respond_to_query(query).await,
+            false => {
+                self.backend
+                    .unchecked
+                    .inspector()?
+                    .query(member, vec![query as u8].into())
+                    .await
+            }
+        };
+        pb::TestResult::decode(response?).ok()
+    }
+
     /// Records an error that the router does not see, because the stream continues.
     pub(crate) fn note_refused_watch(&self, caller: &Caller, error: ApiError) {
         let reason = format!("Watch: {}", error.code_and_text().1);
@@ -105,6 +125,14 @@ impl<B: ApiBackend> ServiceContext<B> {
 
     async fn respond_to_query(&self, query: MemberQuery) -> Option<Bytes> {
         Some(match query {
+            MemberQuery::DataFiles => {
+                let outcome = test_data_files(&self.backend.unchecked.inspector()?).await?;
+                message!(pb::TestResult {
+                    error: outcome.err().unwrap_or_default()
+                })
+                .encode_to_vec()
+                .into()
+            }
             MemberQuery::Diagnosis => self.encoded_facts().await,
             MemberQuery::Activity => self.activity().await?.encode_to_vec().into(),
             MemberQuery::LastHour => self.last_hour.load_json().into(),
@@ -171,7 +199,7 @@ impl<B: ApiBackend> ServiceContext<B> {
 
     #[rustfmt::skip] // One limit a line.
     fn limit_usage(&self) -> Vec<pb::LimitUsage> {
-        let (limits, gauges, (requests, busiest)) = (&self.config.limits, &self.metrics.bounds, self.connections.requests());
+        let (limits, gauges, (requests, busiest)) = (&self.config.limits, &self.metrics.bounds, self.connections.streams());
         let usage = |name: &str, used, max: usize| message!(pb::LimitUsage { name: name.to_owned(), used, max: max as u64 });
         vec![
             usage("--max-client-connections", gauges.connections.get(), limits.connections_max),

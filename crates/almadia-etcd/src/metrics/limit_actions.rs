@@ -53,11 +53,14 @@ limits! {
 }
 
 impl Limit {
-    /// The other limits act on dead clients and port scanners, or end a request with an error that is recorded anyway.
+    /// The other limits act on dead clients and port scanners.
     fn symptom(self) -> Option<SymptomKind> {
         match self {
             Self::ConnectionRefused => Some(SymptomKind::ConnectionRefused),
             Self::Cancellations
+            | Self::MessageSize
+            | Self::MessageTimeout
+            | Self::PartialMessages
             | Self::UnreadResponse
             | Self::UnreadConnection
             | Self::StreamsReached

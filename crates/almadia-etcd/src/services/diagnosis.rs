@@ -32,6 +32,14 @@ pub(crate) async fn inspect<B: ApiBackend>(
 ) -> Result<MethodResponse<ProstResponse<pb::ClusterFacts>>, Status> {
     let root = shared.root_permit(&caller, Freshness::CurrentAuth).await?;
     crate::slow::request_trace::waits();
+    if request.data_files_of != 0 {
+        let test = shared.query_data_files(&root, request.data_files_of).await;
+        let data_file_test =
+            Some(test.ok_or_else(|| Status::not_found("almadia: that member has not tested its files"))?);
+        return Ok(MethodResponse::unlogged(ProstResponse(message!(
+            pb::ClusterFacts { data_file_test }
+        ))));
+    }
     let responses = shared
         .query_members(&root, MemberQuery::Diagnosis, request.peers)
         .await;

@@ -129,6 +129,10 @@ impl Activity {
         self.0.open_streams.fetch_add(1, Ordering::Relaxed) + 1
     }
 
+    pub(super) fn stream_count(&self) -> usize {
+        self.0.open_streams.load(Ordering::Relaxed) as usize
+    }
+
     pub(super) fn close_stream(&self) {
         self.0.open_streams.fetch_sub(1, Ordering::Relaxed);
     }

@@ -148,6 +148,13 @@ impl ConnectionTable {
         counts.fold((0, 0), |(all, most), count| (all + count, most.max(count)))
     }
 
+    /// The same for HTTP/2 streams, as the limits count them. A watch is both a request and a stream above.
+    pub(crate) fn streams(&self) -> (usize, usize) {
+        let open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = open.entries().map(|entry| entry.activity.stream_count());
+        counts.fold((0, 0), |(all, most), count| (all + count, most.max(count)))
+    }
+
     fn ms(&self, at: Instant) -> u64 {
         let since = at.saturating_duration_since(self.0.began);
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)

@@ -127,6 +127,11 @@ pub fn dial_cause(inspector: &MemberInspector, peer: &ClusterMember) -> Option<D
     inspector.0.inner.overview.network().dial_cause(peer.id)
 }
 
+/// Reads the data files that a restart needs. Returns `None` if the member is stopping.
+pub async fn test_data_files(inspector: &MemberInspector) -> Option<Result<(), String>> {
+    crate::file_test::run(&inspector.0).await
+}
+
 /// Handles a peer's query.
 pub(crate) async fn handle_query(member: &Weak<Inner>, query: Bytes) -> Option<LeaderResponse> {
     let response = member.upgrade()?.overview.query_handler.get()?(query);

@@ -10,6 +10,7 @@ mod archive_records;
 mod batch;
 mod block;
 mod checkpoint;
+pub(crate) mod checkpoint_files;
 mod commit;
 mod defragment;
 mod disk_store;

@@ -313,3 +313,27 @@ fn ignores_stale_frames_in_recycled_segment() {
         "only the salt tells old frames from new ones, so this must go wrong"
     );
 }
+
+/// `doctor --can-stop` must find in a running log exactly the damage that would prevent a restart.
+#[test]
+fn verification_agrees_with_recovery() {
+    let (disk, _) = small_log();
+    let mut fatal_count = 0;
+    for name in segments(&disk) {
+        for block in 0..4 {
+            let disk = disk.copy();
+            let log = open(&disk).unwrap();
+            let file = disk.open(&name).unwrap();
+            file.write_at(block * 4096 + 20, b"damaged!").unwrap();
+            let is_fatal = reopen(&disk.copy()).is_none();
+            assert_eq!(
+                internal::verify_segments(&log.wal).is_err(),
+                is_fatal,
+                "{name}, block {block}"
+            );
+            fatal_count += usize::from(is_fatal);
+        }
+    }
+    // All but the last frame and the free block after it.
+    assert_eq!(fatal_count, 10);
+}

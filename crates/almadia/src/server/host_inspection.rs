@@ -89,6 +89,8 @@ impl HostInspection {
         }
         facts.lookup_failures = failures.into_iter().flatten().collect();
         facts.settings.clone_from(&self.settings);
+        let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
+        facts.boot_id = boot_id.unwrap_or_default().trim().to_owned();
         facts
     }
 }

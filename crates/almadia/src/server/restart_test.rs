@@ -1,9 +1,10 @@
-//! Loads the configuration, keys and certificates as a restart would, without using them.
+//! Loads the configuration, credentials and identity as a restart would, without using them.
 
 use super::root_password::FILE_VARIABLE;
 use super::table::ValueKind;
 use super::values::RawSettings;
 use super::{Flags, RootPasswordSetting, environment};
+use almadia_identity::{IDENT_FILE, Identity};
 use std::cell::Cell;
 use std::error::Error;
 use std::{fs, io};
@@ -35,6 +36,13 @@ pub(super) fn run(flags: &Flags) -> Option<Result<(), String>> {
 fn load(mut values: RawSettings) -> Result<(), Box<dyn Error>> {
     let settings = super::load_settings(&mut values)?;
     RootPasswordSetting::load(&values, &environment(), BCRYPT_COST, &mut Vec::new())?;
+    if let Some(witness) = settings.witness {
+        // It sends no request: failed logins could lock the running member out of its witness.
+        witness.open().map_err(super::witness::invalid)?;
+    }
+    almadia_data_dir::internal::check_directory(&settings.server.data_dir)?;
+    let path = settings.server.data_dir.join(IDENT_FILE);
+    Identity::read(&fs::read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))?)?;
     Ok(almadia_server::internal::check_tls_files(&settings.checked)?)
 }
 
