@@ -29,6 +29,7 @@ MEASURED = (
     Command(f"history {SETTINGS} --values", "delete"),
     Command(f"undo --prefix {PODS} --to-revision {{recent}}", "revision"),
     Command(f"undo {SETTINGS} --to-revision {{point}} --from archive", "--yes"),
+    Command("kube changes --kind cm", "configmap/settings"),
     Command("kube deleted", "configmap/settings"),
     Command("kube history cm/settings -n shop", "delete"),
     Command("kube get cm/settings -n shop --revision {point}", "kind: ConfigMap"),

@@ -51,8 +51,8 @@ class Drill:
     def until(self, path, holds):
         self.kubernetes.wait_for(path, lambda: holds(self.kubernetes.get(path)), 600, interval=0.3)
 
-    def undo(self, namespace, *words):
-        output = cli(self.kubernetes.cluster, "kube", "undo", *words, "--yes").stdout
+    def undo(self, namespace, *words, code=0):
+        output = cli(self.kubernetes.cluster, "kube", "undo", *words, "--yes", code=code).stdout
         self.repaired.add(namespace)
         return output
 
@@ -101,7 +101,7 @@ def test_retired(stack):
     cli(kubernetes.cluster, "del", "--prefix", "/registry/secrets/")
     kubernetes.start(encryption_flag(root, "second", "secrets"))
     create(kubernetes, "default", "Secret", "migrated")
-    output = drill.undo("old", "namespace/old")
+    output = drill.undo("old", "namespace/old", code=1)
     skipped = [line for line in output.splitlines() if line.startswith("skip")]
     for key, cause in (("secrets/old/token", "aesgcm:v1:first"), ("relics/old/one", "version v1")):
         assert any(key in line and cause in line for line in skipped), output

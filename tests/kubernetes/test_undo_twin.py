@@ -72,10 +72,13 @@ class History:
         self._lock = threading.Lock()
 
     def undo(self, *words):
+        self.age()
+        return cli(self.cluster, "kube", "undo", *words, *self.flags, "--yes")
+
+    def age(self):
         for _ in range(3 if self.compacts else 0):
             with self._lock:
                 self._compact()
-        return cli(self.cluster, "kube", "undo", *words, *self.flags, "--yes")
 
     def _compact(self):
         """Compacts everything that has happened so far, but does not overtake `backup follow`."""

@@ -13,6 +13,12 @@ pub use crate::kubernetes::prefixes::{
 };
 pub use crate::make_mirror::command::{MirrorArguments, make_mirror};
 pub use crate::migrate::command::{MigrateArguments, migrate};
+pub use crate::progress::ProgressReporter;
 pub use crate::quota_guard::{QuotaGuard, WriteSize};
 pub use crate::range_pager::{RangePager, range_contains};
 pub use crate::request_failure::RequestFailure;
+
+/// The name of a login's user, unless a token was given instead.
+pub fn user_name(login: &crate::login::Login) -> Option<&str> {
+    Some(&*login.user).filter(|name| !name.is_empty())
+}

@@ -9,14 +9,17 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Update interval on a terminal, where each line overwrites the previous one.
 const INTERVAL_TERMINAL: Duration = Duration::from_millis(200);
 
-pub(crate) struct ProgressReporter {
+/// Prints progress lines at a limited rate.
+pub struct ProgressReporter {
     is_terminal: bool,
     begun: Instant,
     shown_at: Option<Instant>,
 }
 
 impl ProgressReporter {
-    pub(crate) fn new() -> Self {
+    /// Starts the first interval.
+    #[expect(clippy::new_without_default, reason = "it reads the clock")]
+    pub fn new() -> Self {
         Self {
             is_terminal: std::io::stderr().is_terminal(),
             begun: Instant::now(),
@@ -25,7 +28,7 @@ impl ProgressReporter {
     }
 
     /// Prints a progress line if the update interval has elapsed.
-    pub(crate) fn show(&mut self, line: impl FnOnce() -> String) {
+    pub fn show(&mut self, line: impl FnOnce() -> String) {
         let (interval, end) = if self.is_terminal {
             (INTERVAL_TERMINAL, "      \r")
         } else {

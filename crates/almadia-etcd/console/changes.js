@@ -1,6 +1,6 @@
 // Lists the latest changes or deletions of all keys, one row for each revision. It loads on request, because a search can be costly.
 
-import { decodeFromAddress, encode, get, readableName } from "./api.js";
+import { decodeFromAddress, encode, encodeForAddress, get, readableName, toBytes } from "./api.js";
 import { byId, h, show, table } from "./dom.js";
 import { actionOf, authorOf, timeOf } from "./history.js";
 import { count } from "./words.js";
@@ -8,6 +8,13 @@ import { count } from "./words.js";
 let onlyDeletions = false;
 let latest = null;
 let choose = null;
+
+// The selector of `almadia kube deleted`. The form outlives each drawing, so that it keeps its values.
+const filters = ["namespace", "kind", "labels", "manager"].map((name) => h("input", { type: "text", name, size: 10, placeholder: name, "aria-label": name, "data-key": name }));
+const routine = h("input", { type: "checkbox", "data-key": "controllers" });
+const selector = h("form", { id: "deletions", class: "choices selector", onsubmit: (event) => { event.preventDefault(); load(); } }, ...filters,
+  h("label", {}, routine, " also by controllers"), h("button", { type: "submit", "data-key": "select" }, "Select"));
+const selection = () => `&controllers=${routine.checked}${filters.map((input) => `&${input.name}=${encodeForAddress(toBytes(input.value))}`).join("")}`;
 
 function row(change) {
   const key = decodeFromAddress(change.key);
@@ -19,11 +26,11 @@ function row(change) {
 
 function draw(...content) {
   const choice = (name, value) => h("button", { type: "button", "data-key": name, "aria-pressed": String(onlyDeletions === value), onclick: () => { onlyDeletions = value; load(); } }, name);
-  show(byId("changes"), h("div", { class: "choices" }, choice("all", false), choice("deletions", true)), content);
+  show(byId("changes"), h("div", { class: "choices" }, choice("all", false), choice("deletions", true)), onlyDeletions && selector, content);
 }
 
 export async function load(below = null, earlier = []) {
-  const request = get(`console/changes?deleted=${onlyDeletions}${below === null ? "" : `&below=${below}`}`);
+  const request = get(`console/changes?deleted=${onlyDeletions}${selection()}${below === null ? "" : `&below=${below}`}`);
   latest = request;
   const page = await request.catch((error) => ({ error }));
   if (latest !== request) return;

@@ -13,7 +13,9 @@ mod manager;
 mod metadata;
 mod openshift;
 mod protobuf;
+mod routine;
 mod schema;
+mod selector;
 mod served;
 #[cfg(test)]
 mod tests;
@@ -37,4 +39,6 @@ pub mod internal {
     pub use crate::encryption::kms_key_id;
     pub use crate::layout::{aggregated_kinds, openshift_layout, prefixes};
     pub use crate::openshift::OPENSHIFT_PREFIXES;
+    pub use crate::routine::{is_controller, is_routine, is_routine_resource};
+    pub use crate::selector::{LabelSelector, ObjectSelector, content_managers};
 }

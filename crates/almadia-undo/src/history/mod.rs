@@ -100,6 +100,7 @@ pub(crate) async fn run(
         since_ms: since.and_then(|since| since.time_ms(now_ms)),
         until_ms: until.and_then(|until| until.time_ms(now_ms)),
         values: arguments.values,
+        skipped: Vec::new(),
         previous: arguments.values,
     };
     check_order(&query)?;

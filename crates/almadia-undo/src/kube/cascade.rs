@@ -19,7 +19,7 @@ pub(super) struct Deletion {
     /// The revision that recreated the object or cleared its `deletionTimestamp`.
     pub reverted_at: Option<i64>,
     /// Whether the deletion began before the first tracked change, in which case `revision` is not its start.
-    began_earlier: bool,
+    pub began_earlier: bool,
     pub content: LastValueState,
 }
 
@@ -51,7 +51,8 @@ enum TrackedObject {
 }
 
 impl DeletionTracker {
-    pub(super) fn observe(&mut self, pair: &KeyValue, time_ms: u64) {
+    /// Returns whether the object is now removed or terminating.
+    pub(super) fn observe(&mut self, pair: &KeyValue, time_ms: u64) -> bool {
         let (hash, is_removal) = (self.hash(&pair.key), pair.version == 0);
         let tracked = self
             .objects
@@ -71,13 +72,13 @@ impl DeletionTracker {
             let deletion = &mut self.deletions[index];
             if is_deleted && !deletion.is_removed {
                 (deletion.is_removed, deletion.content) = (is_removal, content);
-                return;
+                return true;
             }
             deletion.reverted_at = Some(pair.mod_revision);
         }
         if !is_deleted {
             *tracked = TrackedObject::Present(content);
-            return;
+            return false;
         }
         *tracked = TrackedObject::Deleted(self.deletions.len());
         if before == LastValueState::Unseen && pair.version != 1 {
@@ -92,11 +93,7 @@ impl DeletionTracker {
             began_earlier: false,
             content,
         });
-    }
-
-    /// Returns the deleted keys whose previous values predate the first tracked change.
-    pub(super) fn unseen_keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.unseen.values().map(|index| &self.deletions[*index].key[..])
+        true
     }
 
     /// The index of the deletion that needs the earlier version of this key.
@@ -274,7 +271,7 @@ mod tests {
             ("+xy", "-xy", &[1, 1]),
         ] {
             let mut tracker = DeletionTracker::default();
-            pairs(history).for_each(|pair| tracker.observe(&pair, 0));
+            pairs(history).for_each(|pair| _ = tracker.observe(&pair, 0));
             let earlier = pairs(before)
                 .filter_map(|pair| Some((tracker.unseen_index(&pair.key)?, LastValueState::of(&pair))));
             let earlier = earlier.collect();

@@ -1,67 +1,38 @@
 //! Lists deleted objects by their cause: `almadia kube deleted`.
 
-use std::collections::{BTreeMap, HashMap};
-use std::ops::ControlFlow;
+use std::collections::BTreeMap;
 
-use almadia_archive::point::{RequestedPoint, format_time};
+use almadia_archive::point::format_time;
 use almadia_client::cluster::Cluster;
 use almadia_client::error::{CommandError, EXIT_OK};
 use almadia_client::global::Output;
-use almadia_client::key_range::KeyRange;
-use almadia_client::output::{StdoutState, print_on, tell_line};
-use almadia_kube::{NAMESPACES, ObjectKey};
-use almadia_proto::mvccpb::KeyValue;
+use almadia_client::output::{StdoutState, print_on};
+use almadia_kube::{Layout, ObjectKey};
 use serde_json::{Value, json};
 
-use super::cascade::{Deletion, DeletionTracker, LastValueState, causes};
-use super::object::namespace;
-use super::window::WindowArguments;
+use super::cascade::{Deletion, LastValueState};
+use super::listing::{ChangeListing, ListingArguments};
+use super::scan::ChangeLog;
 use crate::history::diff::printable;
 use crate::history::render::row;
-use crate::history::{NoticePrinter, includes_time};
-use crate::installation::{Installation, InstallationArguments, registry};
-use crate::source::{HistoryItem, HistoryQuery, HistorySource};
 
-/// Maximum number of deletions per run. At the limit, the command prints them and fails with a time to resume from.
-const DELETIONS_MAX: usize = 500_000;
 /// Maximum number of dependents listed per deletion. The rest are counted by kind.
 const DEPENDENTS_SHOWN_MAX: usize = 20;
-/// Resource directories to skip (Events and heartbeats), in key order.
-const SKIPPED: [&str; 4] = [
-    "events",
-    "leases/kube-node-lease",
-    "masterleases",
-    "peerserverleases",
-];
 /// Approximate size of the output buffer.
 const OUTPUT_BYTES: usize = 64 << 10;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct DeletedArguments {
-    /// Show only the deletions that affect this namespace [default: all namespaces].
-    #[arg(short, long, value_parser = namespace)]
-    namespace: Option<String>,
+    #[command(flatten)]
+    listing: ListingArguments,
     /// List every dependent, instead of the first 20 of each deletion. JSON output always does.
     #[arg(long)]
     full: bool,
-    #[command(flatten)]
-    window: WindowArguments,
-    #[command(flatten)]
-    installation: InstallationArguments,
 }
 
-/// A contiguous run of changes.
-#[derive(Default)]
-struct HistorySegment {
-    timeline: Option<u32>,
-    first_revision: Option<i64>,
-    tracker: DeletionTracker,
-}
-
-struct DeletionListing<'a> {
+struct DeletionPrinter<'a> {
     arguments: &'a DeletedArguments,
-    layout: Installation,
-    skipped: [String; SKIPPED.len()],
+    layout: &'a Layout,
     output: Output,
 }
 
@@ -70,31 +41,19 @@ pub(super) async fn run(
     cluster: &Cluster,
     output: Output,
 ) -> Result<u8, CommandError> {
-    let mut source = arguments.window.open(cluster).await?;
-    let layout = arguments.installation.open(&[&source]).await?;
-    let listing = DeletionListing {
+    let listing = ChangeListing::read(&arguments.listing, cluster, true).await?;
+    let printer = DeletionPrinter {
         arguments,
-        skipped: SKIPPED.map(|name| layout.directory(name)),
-        layout,
+        layout: &listing.layout,
         output,
     };
-    let prefix = listing.layout.prefix();
-    if let HistorySource::Archived(history) = &mut source {
-        history.skipped = listing.skipped.to_vec();
-    }
-    let keys = registry(&listing.layout);
-    let query = arguments.window.query(&source, keys.clone()).await?;
-    let mut segments = vec![HistorySegment::default()];
-    // The deletions that were found before a failure are still listed.
-    let outcome = listing.scan(&source, &query, &mut segments).await;
     let (mut text, mut is_empty) = (String::new(), true);
-    for segment in segments {
-        let deletions = segment.finish(&source, &listing.layout).await;
-        for group in listing.groups(&deletions) {
+    for log in &listing.logs {
+        for group in groups(log) {
             if std::mem::take(&mut is_empty) && output == Output::Text {
                 text = row("REVISION", "TIME", "NAMESPACE", "OBJECT");
             }
-            for line in listing.lines(&group) {
+            for line in printer.lines(&group) {
                 text += &line;
                 if text.len() > OUTPUT_BYTES && flush(&mut text)? == StdoutState::Gone {
                     return Ok(EXIT_OK);
@@ -102,98 +61,32 @@ pub(super) async fn run(
             }
         }
     }
-    flush(&mut text).and(outcome)?;
-    if is_empty {
-        tell_line(&format!(
-            "almadia: no matching deletions under {prefix}; the {}",
-            source.reach(&keys).await
-        ));
-    }
-    Ok(EXIT_OK)
+    flush(&mut text)?;
+    listing.finish("deletions").await
 }
 
 fn flush(text: &mut String) -> Result<StdoutState, CommandError> {
     print_on(Output::Text, &std::mem::take(text), &Value::Null)
 }
 
-impl DeletionListing<'_> {
-    async fn scan(
-        &self,
-        source: &HistorySource<'_>,
-        query: &HistoryQuery,
-        segments: &mut Vec<HistorySegment>,
-    ) -> Result<(), CommandError> {
-        let (mut notices, mut earlier_count) = (NoticePrinter::default(), 0);
-        let mut visit = |item: HistoryItem<'_>| {
-            let segment = segments.last_mut().expect("the first segment exists");
-            let count = earlier_count + segment.tracker.deletions.len();
-            match item {
-                HistoryItem::Notice(notice) => notices.tell(notice),
-                HistoryItem::Timeline(number) => {
-                    earlier_count = count;
-                    segments.push(HistorySegment {
-                        timeline: Some(number),
-                        ..HistorySegment::default()
-                    });
-                }
-                HistoryItem::Revision(revision) if includes_time(query, revision.time_ms) => {
-                    if count > DELETIONS_MAX {
-                        return Err(CommandError::failed(format!(
-                            "the list ends after {count} deletions; select a namespace, or continue with --since {}",
-                            format_time(revision.time_ms)
-                        )));
-                    }
-                    segment.first_revision.get_or_insert(revision.revision);
-                    let pairs = revision.changes.iter().filter_map(|change| change.kv.as_ref());
-                    for pair in pairs.filter(|pair| self.is_tracked(&pair.key)) {
-                        segment
-                            .tracker
-                            .observe(&self.layout.decrypt_pair(pair), revision.time_ms);
-                    }
-                }
-                _ => {}
-            }
-            Ok(ControlFlow::Continue(()))
-        };
-        source.changes(query, &mut visit).await
+/// Returns the cascades that have a selected deletion, oldest first. Each is a root cause followed by its dependents.
+fn groups(log: &ChangeLog) -> impl Iterator<Item = Vec<&Deletion>> {
+    let mut groups = vec![(false, Vec::new()); log.changes.len()];
+    for (at, (change, deletion)) in log.changes.iter().zip(&log.deletions).enumerate() {
+        let (is_selected, group) = &mut groups[change.cause.unwrap_or(at)];
+        *is_selected |= change.is_selected;
+        group.insert(change.cause.map_or(0, |_| group.len()), deletion);
     }
+    groups
+        .into_iter()
+        .filter_map(|(is_selected, group)| is_selected.then_some(group))
+}
 
-    /// Returns whether to track the key. Cluster-scoped objects count because they can cascade to any namespace.
-    fn is_tracked(&self, key: &[u8]) -> bool {
-        !self
-            .skipped
-            .iter()
-            .any(|prefix| key.starts_with(prefix.as_bytes()))
-            && self
-                .layout
-                .parse(key)
-                .is_some_and(|object| object.namespace.is_none() || self.is_selected(object))
-    }
-
-    fn is_selected(&self, object: ObjectKey<'_>) -> bool {
-        self.arguments.namespace.as_deref().is_none_or(|name| {
-            object.namespace == Some(name) || object == ObjectKey::new(NAMESPACES, None, name)
-        })
-    }
-
+impl DeletionPrinter<'_> {
     fn object<'a>(&self, deletion: &'a Deletion) -> ObjectKey<'a> {
         self.layout
             .parse(&deletion.key)
             .expect("only objects are tracked")
-    }
-
-    /// Groups the selected deletions, oldest first. Each group is a root cause followed by its dependents.
-    fn groups<'a>(&self, deletions: &'a [Deletion]) -> impl Iterator<Item = Vec<&'a Deletion>> {
-        let mut groups = vec![Vec::new(); deletions.len()];
-        for (index, cause) in causes(deletions, &self.layout).into_iter().enumerate() {
-            let at = if index == cause { 0 } else { groups[cause].len() };
-            groups[cause].insert(at, &deletions[index]);
-        }
-        groups.into_iter().filter(|group| {
-            group
-                .iter()
-                .any(|deletion| self.is_selected(self.object(deletion)))
-        })
     }
 
     fn lines(&self, group: &[&Deletion]) -> impl Iterator<Item = String> {
@@ -263,55 +156,6 @@ impl DeletionListing<'_> {
         json["problem"] = problem(deletion).into();
         json["cause"] = cause.map(identity).into();
         json
-    }
-}
-
-impl HistorySegment {
-    async fn finish(self, source: &HistorySource<'_>, layout: &Installation) -> Vec<Deletion> {
-        let earlier = self.read_earlier(source, layout).await.unwrap_or_else(|error| {
-            tell_line(&format!(
-                "almadia: the owners of some objects are unknown: {error}"
-            ));
-            HashMap::new()
-        });
-        self.tracker.finish(earlier)
-    }
-
-    /// Fetches the previous values of deleted objects that were last written before this segment.
-    async fn read_earlier(
-        &self,
-        source: &HistorySource<'_>,
-        layout: &Installation,
-    ) -> Result<HashMap<usize, LastValueState>, CommandError> {
-        let (tracker, mut earlier) = (&self.tracker, HashMap::new());
-        let bounds = tracker.unseen_keys().min().zip(tracker.unseen_keys().max());
-        let Some(((first, last), revision)) = bounds.zip(self.first_revision) else {
-            return Ok(earlier);
-        };
-        let range = KeyRange {
-            key: first.to_vec().into(),
-            end: [last, b"\0"].concat().into(),
-        };
-        let point = source
-            .resolve(RequestedPoint::Revision(revision - 1), self.timeline)
-            .await?;
-        let mut visit = |pair: &KeyValue| {
-            earlier.extend(
-                tracker
-                    .unseen_index(&pair.key)
-                    .map(|index| (index, LastValueState::of(&layout.decrypt_pair(pair)))),
-            );
-            Ok(())
-        };
-        source
-            .state(
-                point,
-                &range,
-                Some(&|key| tracker.unseen_index(key).is_some()),
-                &mut visit,
-            )
-            .await?;
-        Ok(earlier)
     }
 }
 

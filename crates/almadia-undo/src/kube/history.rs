@@ -10,7 +10,7 @@ use almadia_client::output::{StdoutState, print_on, tell_line};
 use almadia_proto::almadia_v1::{KeyChange, RevisionChanges};
 
 use super::object::ObjectArguments;
-use super::window::WindowArguments;
+use super::window::{TimeArguments, TimelineArguments};
 use crate::history::diff::printable;
 use crate::history::object::{ObjectDiff, ViewArguments};
 use crate::history::render::{author_text, change_json, indented, row};
@@ -22,7 +22,9 @@ pub(super) struct KubeHistoryArguments {
     #[command(flatten)]
     object: ObjectArguments,
     #[command(flatten)]
-    window: WindowArguments,
+    times: TimeArguments,
+    #[command(flatten)]
+    origin: TimelineArguments,
     #[command(flatten)]
     view: ViewArguments,
 }
@@ -32,10 +34,10 @@ pub(super) async fn run(
     cluster: &Cluster,
     output: Output,
 ) -> Result<u8, CommandError> {
-    let source = arguments.window.open(cluster).await?;
+    let source = arguments.origin.open(cluster).await?;
     let layout = arguments.object.installation.open(&[&source]).await?;
     let range = arguments.object.range(&source, &layout).await?;
-    let mut query = arguments.window.query(&source, range.clone()).await?;
+    let mut query = arguments.times.query(&source, range.clone()).await?;
     query.previous = true;
     let mut heading = Some(row("REVISION", "TIME", "FIELD MANAGER", "CHANGE"));
     let (mut notices, mut hidden_count) = (NoticePrinter::default(), 0_u64);

@@ -18,13 +18,14 @@ use crate::source::{HistoryItem, HistoryQuery, HistorySource};
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ObjectArguments {
     /// The object, with its kind as kubectl accepts it: deploy/web, deployments.apps/web or widget/small.
-    #[arg(value_name = "KIND/NAME")]
-    object: String,
+    #[arg(value_name = "KIND/NAME", required = true, index = 1)]
+    pub object: Option<String>,
     /// The name of the object, if the first argument is only its kind.
+    #[arg(index = 2)]
     name: Option<String>,
     /// Namespace of the object; ignored for a cluster-scoped kind [default: default].
     #[arg(short, long, value_parser = namespace)]
-    namespace: Option<String>,
+    pub namespace: Option<String>,
     #[command(flatten)]
     pub installation: InstallationArguments,
 }
@@ -37,19 +38,10 @@ impl ObjectArguments {
         layout: &Installation,
     ) -> Result<Bytes, CommandError> {
         let (kind, name) = self.kind_and_name()?;
-        let custom = custom_kinds(kind, source, layout).await?;
-        let given = self.namespace.as_deref();
-        let (resource, namespace) = match (Kind::find(kind, &custom), kind.split_once('.')) {
-            (Ok(kind), _) => (
-                kind.resource.clone(),
-                kind.is_namespaced.then(|| given.unwrap_or("default")),
-            ),
-            // The full name of a custom kind needs no definition, which may be encrypted or excluded from an archive.
-            (Err(KindError::Unknown(_)), Some((plural, group))) if group.contains('.') => {
-                (format!("{group}/{plural}").to_lowercase(), given)
-            }
-            (Err(error), _) => return Err(CommandError::usage(error.to_string())),
-        };
+        let (resource, is_namespaced) = find_resource(kind, source, layout).await?;
+        let namespace = is_namespaced.map_or(self.namespace.as_deref(), |is_namespaced| {
+            is_namespaced.then(|| self.namespace())
+        });
         Ok(layout.key(ObjectKey::new(&resource, namespace, name)).into())
     }
 
@@ -71,13 +63,30 @@ impl ObjectArguments {
     }
 
     pub(crate) fn kind_and_name(&self) -> Result<(&str, &str), CommandError> {
-        let words = std::iter::once(&self.object).chain(&self.name);
+        let words = self.object.iter().chain(&self.name);
         match Vec::from_iter(words.flat_map(|word| word.split('/')).map(str::trim))[..] {
             [kind, name] if !kind.is_empty() && !name.is_empty() => Ok((kind, name)),
             _ => Err(CommandError::usage(
                 "specify one object as KIND/NAME and its namespace with -n, as in: deployment/web -n shop",
             )),
         }
+    }
+}
+
+/// Returns the key directory of a kind, and whether its objects have a namespace, if that is known.
+pub(super) async fn find_resource(
+    kind: &str,
+    source: &HistorySource<'_>,
+    layout: &Installation,
+) -> Result<(String, Option<bool>), CommandError> {
+    let custom = custom_kinds(kind, source, layout).await?;
+    match (Kind::find(kind, &custom), kind.trim().split_once('.')) {
+        (Ok(kind), _) => Ok((kind.resource.clone(), Some(kind.is_namespaced))),
+        // The full name of a custom kind needs no definition, which may be encrypted or excluded from an archive.
+        (Err(KindError::Unknown(_)), Some((plural, group))) if group.contains('.') => {
+            Ok((format!("{group}/{plural}").to_lowercase(), None))
+        }
+        (Err(error), _) => Err(CommandError::usage(error.to_string())),
     }
 }
 

@@ -7,27 +7,34 @@ use almadia_client::key_range::KeyRange;
 use crate::history::{check_order, parse_time};
 use crate::source::{HistoryQuery, HistorySource, SourceArguments};
 
-/// A source and an interval of time, on the command line.
-#[derive(Debug, clap::Args)]
-pub(super) struct WindowArguments {
-    /// Show only changes at or after this time [default: the start of the history].
+/// An interval of time on the command line.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct TimeArguments {
+    /// Select only changes at or after this time.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
-    since: Option<String>,
-    /// Show only changes at or before this time.
+    pub since: Option<String>,
+    /// Select only changes at or before this time.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
-    until: Option<String>,
-    #[command(flatten)]
-    source: SourceArguments,
-    /// Read only this timeline of the archive, as shown by `backup list` [default: all].
-    #[arg(long, value_name = "NUMBER")]
-    timeline: Option<u32>,
+    pub until: Option<String>,
 }
 
-impl WindowArguments {
+/// A source and its timeline on the command line.
+#[derive(Debug, clap::Args)]
+pub(super) struct TimelineArguments {
+    #[command(flatten)]
+    pub source: SourceArguments,
+    /// Read only this timeline of the archive, as shown by `backup list` [default: all].
+    #[arg(long, value_name = "NUMBER")]
+    pub timeline: Option<u32>,
+}
+
+impl TimelineArguments {
     pub(super) async fn open<'a>(&self, cluster: &'a Cluster) -> Result<HistorySource<'a>, CommandError> {
         HistorySource::open(&self.source, cluster, self.timeline).await
     }
+}
 
+impl TimeArguments {
     /// Builds a query for the values written to `keys` in the selected interval.
     pub(super) async fn query(
         &self,
@@ -51,6 +58,7 @@ pub(super) fn all_values(keys: KeyRange) -> HistoryQuery {
     HistoryQuery {
         keys: Some(keys),
         events: false,
+        skipped: Vec::new(),
         first_revision: 0,
         last_revision: i64::MAX,
         since_ms: None,

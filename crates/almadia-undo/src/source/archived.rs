@@ -30,8 +30,6 @@ pub(crate) struct ArchivedHistory {
     scope: TimelineFilter,
     /// The lineage ID of the cluster that the archive is restricted to.
     pub(super) lineage: u64,
-    /// Sorted prefixes inside the queried range whose changes are not read.
-    pub(crate) skipped: Vec<String>,
 }
 
 /// Reader state for a contiguous sequence of changes.
@@ -54,7 +52,6 @@ impl ArchivedHistory {
             archive,
             scope,
             lineage: 0,
-            skipped: Vec::new(),
         };
         if history.ends().iter().any(|last| last.timeline.is_etcd()) {
             tell_limits(
@@ -224,7 +221,7 @@ impl ArchivedHistory {
             times_ms: query.since_ms.unwrap_or(0)..=query.until_ms.unwrap_or(u64::MAX),
         };
         let wanted = archive::ChangeQuery {
-            ranges: Vec::from_iter(query.keys.iter().flat_map(|keys| without(keys, &self.skipped))),
+            ranges: Vec::from_iter(query.keys.iter().flat_map(|keys| without(keys, &query.skipped))),
             events: query.events,
         };
         let mut walk = self

@@ -56,11 +56,13 @@ fn run(command: Command<'_>, global: &GlobalOptions, login: LoginSource<'_>) -> 
             Output::Etcdctl(_) => Output::Text,
             output => output,
         };
-        let cluster = Cluster::new(global)?.with_login(login()?);
+        let (cluster, login) = (Cluster::new(global)?, login()?);
+        let connection = undo::flags::connection(global, login.as_ref());
+        let cluster = cluster.with_login(login);
         match command {
             Command::History(arguments) => history::run(arguments, &cluster, output).await,
             Command::Undo(arguments) => undo::run(arguments, &cluster, output).await,
-            Command::Kube(arguments) => kube::run(arguments, &cluster, output).await,
+            Command::Kube(arguments) => kube::run(arguments, &cluster, &connection, output).await,
         }
     };
     let command = super::etcd::with_shared_reader(Box::pin(command));

@@ -194,6 +194,7 @@ pub(super) async fn changes(
         start_revision: if is_narrow && first > oldest { first } else { 0 },
         end_revision: if is_narrow { last } else { 0 },
         values: query.values,
+        exclude_prefixes: query.skipped.iter().cloned().map(Into::into).collect(),
         previous: query.previous,
         events: query.events,
         retained: oldest < found.oldest_revision,

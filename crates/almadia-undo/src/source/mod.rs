@@ -87,6 +87,8 @@ enum PointOrigin {
 pub(crate) struct HistoryQuery {
     /// The key range, or `None` to select only events.
     pub keys: Option<KeyRange>,
+    /// Sorted prefixes inside the range whose changes the source may leave out.
+    pub skipped: Vec<String>,
     pub events: bool,
     /// The first revision. All bounds are inclusive.
     pub first_revision: i64,
@@ -324,6 +326,30 @@ impl<'a> HistorySource<'a> {
             Self::Live(_) | Self::Backups(_) => None,
             Self::Archived(history) => history.end(),
         }
+    }
+
+    /// Like [`Self::state`], for these keys in ascending order.
+    pub async fn state_of_keys(
+        &self,
+        point: HistoryPoint,
+        keys: impl Iterator<Item = &Bytes>,
+        visit: VersionVisitor<'_>,
+    ) -> Result<(), CommandError> {
+        let keys = Vec::from_iter(keys.map(|key| &key[..]));
+        let Some((first, last)) = keys.first().zip(keys.last()) else {
+            return Ok(());
+        };
+        let range = KeyRange {
+            key: first.to_vec().into(),
+            end: [last, &b"\0"[..]].concat().into(),
+        };
+        self.state(
+            point,
+            &range,
+            Some(&|key| keys.binary_search(&key).is_ok()),
+            visit,
+        )
+        .await
     }
 
     /// Passes the state of the range at `point` to `visit`. With `is_wanted`, the values of other keys are not

@@ -11,13 +11,26 @@ use bytes::Bytes;
 
 use super::kubernetes::NamedObject;
 use super::kubernetes::helm::RELEASES;
-use super::request::{UndoRequest, UndoSelection};
+use super::request::{IntervalSelection, UndoRequest, UndoSelection};
 use super::revisions::{self, RevisionInterval};
 use super::step::{ExpiredLeasePolicy, LiveLeasePolicy};
 use crate::installation::{Installation, InstallationArguments};
 use crate::kube::object::ObjectArguments;
+use crate::kube::selector::SelectorArguments;
 use crate::source::selection::SelectionArguments;
 use crate::source::{HistorySource, SourceArguments};
+
+/// The flags of `kube undo` that only an interval has.
+const INTERVAL_FLAGS: [&str; 8] = [
+    "since",
+    "written_in",
+    "until",
+    "kind",
+    "selector",
+    "field_manager",
+    "controllers",
+    "delete_created",
+];
 
 /// The arguments of `almadia undo`.
 #[derive(Debug, clap::Args)]
@@ -53,22 +66,37 @@ pub struct UndoArguments {
 /// The arguments of `almadia kube undo`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Without --to-time or --to-revision, the command goes back to just before the object's deletion or last change. It
-restores the dependents and owners that were deleted with the object, and cancels a deletion that is in progress.
+With --since or --written-in, the command restores what was deleted in the interval, with its dependents, and reverts
+what was changed. An object that somebody changed again is a conflict. `kube changes` prints such commands.
+
+With an object, it goes back to just before that object's deletion or last change, or to --to-time or --to-revision.
 release/NAME is an uninstalled Helm release. Without --yes, the command only shows its plan.
 
 Examples:
+  almadia kube undo --since 2026-03-01T14:05:00Z --until 2026-03-01T14:06:00Z
+  almadia kube undo --since 10m --kind node --field-manager kubectl --yes
   almadia kube undo deployment/web -n shop
   almadia kube undo namespace/shop --from s3://backups/prod --yes
   almadia kube undo release/web -n shop --yes
   almadia kube undo crd/widgets.example.com --yes
   almadia kube undo configmap/settings -n shop --to-time 2h --yes")]
+#[command(
+    mut_arg("object", |object| object.required(false)),
+    mut_arg("namespace", |flag| flag.help("The namespace [default: default for an object, and all for an interval]")),
+    group = clap::ArgGroup::new("interval").multiple(true).args(INTERVAL_FLAGS)
+        .conflicts_with_all(["object", "no_dependents", "to_time", "to_revision"])
+)]
 pub(crate) struct KubeUndoArguments {
     #[command(flatten)]
     object: ObjectArguments,
     /// Do not restore the object's dependents, or the objects of a namespace or of a CustomResourceDefinition.
     #[arg(long)]
     no_dependents: bool,
+    #[command(flatten)]
+    selector: SelectorArguments,
+    /// Also delete the objects that were created in the interval.
+    #[arg(long)]
+    delete_created: bool,
     #[command(flatten)]
     pub(super) common: CommonArguments,
 }
@@ -161,6 +189,7 @@ impl UndoArguments {
             subject: self.subject(&layout)?,
             layout,
             keys: self.options.clone(),
+            connection: Vec::new(),
             allows_other_cluster: self.common.allow_other_cluster,
             common: &self.common,
         })
@@ -204,10 +233,36 @@ impl KubeUndoArguments {
         }
     }
 
+    async fn subject(
+        &self,
+        source: &HistorySource<'_>,
+        layout: &Installation,
+    ) -> Result<UndoSelection, CommandError> {
+        if self.object.object.is_some() {
+            return Ok(UndoSelection::Object(NamedObject {
+                key: self.key(source, layout).await?,
+                has_dependents: !self.no_dependents,
+                is_deletion_only: false,
+            }));
+        }
+        let (arguments, namespace) = (self.selector.clone(), self.object.namespace.as_deref());
+        if arguments.times.since.is_none() && arguments.written_in.is_empty() {
+            return Err(CommandError::usage(
+                "specify an object, or an interval with --since or --written-in; 'almadia kube changes' prints such commands",
+            ));
+        }
+        let selector = arguments.resolve(namespace, source, layout).await?;
+        Ok(UndoSelection::Interval(Box::new(IntervalSelection {
+            arguments,
+            selector,
+        })))
+    }
+
     pub(super) async fn request(
         &self,
         source: &HistorySource<'_>,
         cluster: &Cluster,
+        connection: &[String],
     ) -> Result<UndoRequest<'_>, CommandError> {
         let layout = self
             .object
@@ -215,13 +270,13 @@ impl KubeUndoArguments {
             .open(&[&HistorySource::Live(cluster), source])
             .await?;
         Ok(UndoRequest {
-            subject: UndoSelection::Object(NamedObject {
-                key: self.key(source, &layout).await?,
-                has_dependents: !self.no_dependents,
-                is_deletion_only: false,
-            }),
+            subject: self.subject(source, &layout).await?,
             layout,
-            keys: KeyOptions::default(),
+            keys: KeyOptions {
+                delete_created: self.delete_created,
+                ..KeyOptions::default()
+            },
+            connection: connection.to_vec(),
             allows_other_cluster: self.common.allow_other_cluster,
             common: &self.common,
         })
@@ -270,6 +325,16 @@ mod tests {
     }
 
     #[test]
+    fn reverse_command_is_checked_by_the_same_api_server() {
+        let mut reporter = crate::undo::Reporter::new(almadia_client::global::Output::Text, true, false);
+        reporter.revisions.insert(7);
+        let command = request(&parse("undo a --kubeconfig admin.conf"))
+            .unwrap()
+            .reverse_command(&reporter);
+        assert!(command.unwrap().contains(" --kubeconfig admin.conf"));
+    }
+
+    #[test]
     fn namespace_names_are_checked() {
         assert_eq!(namespace_name("namespace/shop\n").unwrap(), "shop");
         assert!(
@@ -289,6 +354,7 @@ mod tests {
             snapshot: None,
             is_object_only: false,
             is_started: false,
+            last_revision: None,
             saved_at_ms: 0,
         };
         for keys in [

@@ -6,8 +6,11 @@
 mod apply;
 mod arguments;
 mod copy;
+pub(crate) mod flags;
+mod interval;
 mod keys;
-mod kubernetes;
+pub(crate) mod kubernetes;
+mod neighbours;
 mod overview;
 mod plan;
 mod progress;
@@ -16,10 +19,12 @@ mod report;
 mod request;
 pub(crate) mod revisions;
 mod saved;
-mod spool;
+pub(crate) mod spool;
 mod state;
 mod step;
 mod target;
+
+use std::rc::Rc;
 
 use almadia_archive::key_range::{is_within, overlaps};
 use almadia_archive::point::{RequestedPoint, format_point, format_time, now_ms};
@@ -40,6 +45,7 @@ pub(crate) use arguments::KubeUndoArguments;
 pub use arguments::UndoArguments;
 use copy::{CopyFile, CopySection, EarlierState};
 use keys::KeyPlan;
+use kubernetes::interval::IntervalTarget;
 use kubernetes::undo_point::UndoPointFinder;
 use kubernetes::{ObjectPlan, UndoTarget};
 use plan::{RangeComparison, RangeDiff};
@@ -47,6 +53,7 @@ use progress::ProgressFile;
 use provenance::KeySample;
 use report::Reporter;
 pub(crate) use report::shell_word;
+pub(crate) use request::describe;
 use request::{UndoRequest, UndoSelection};
 use saved::{PlanFile, SavedPlan};
 use spool::{Spool, SpoolWriter};
@@ -68,12 +75,13 @@ pub(crate) async fn run(
 pub(crate) async fn run_kube(
     arguments: &KubeUndoArguments,
     cluster: &Cluster,
+    connection: &[String],
     output: Output,
 ) -> Result<u8, CommandError> {
     let source =
         HistorySource::open(&arguments.common.source, cluster, arguments.common.point.timeline).await?;
     execute(
-        arguments.request(&source, cluster).await?,
+        arguments.request(&source, cluster, connection).await?,
         source,
         cluster,
         output,
@@ -120,6 +128,8 @@ async fn execute<'a>(
             source: &source,
             live: &live,
             has_gaps: false,
+            has_found_deletion: false,
+            interval: None,
             is_continued: false,
             sample: None,
             is_before_first_write: false,
@@ -209,6 +219,9 @@ struct UndoRun<'a> {
     live: &'a HistorySource<'a>,
     /// Whether history is missing after the change that is undone.
     has_gaps: bool,
+    /// Whether the point is the start of a deletion that this run has found.
+    has_found_deletion: bool,
+    interval: Option<Rc<IntervalTarget>>,
     /// Whether the given time is before the cluster's first write.
     is_before_first_write: bool,
     /// Whether the plan's revisions are those of an earlier run.
@@ -237,6 +250,12 @@ impl UndoRun<'_> {
         // Only now, so that admission webhooks never see the objects of another cluster.
         if let Some(objects) = &mut work.objects {
             objects.consult(self.cluster).await?;
+            if self.has_found_deletion || self.interval.is_some() {
+                let found = self.neighbours(objects, &plan).await;
+                objects.notes.extend(found.unwrap_or_else(|error| {
+                    Some(format!("Not checked: the neighbouring deletions: {error}."))
+                }));
+            }
         }
         Ok((plan, work))
     }
@@ -312,6 +331,7 @@ impl UndoRun<'_> {
                 if saved.is_started { "started" } else { "shown" },
                 format_time(saved.saved_at_ms)
             ));
+            self.read_interval(Some(&saved)).await?;
             return Ok((point, saved));
         }
         let (point, is_object_only) = self.choose_target(current_revision).await?;
@@ -325,6 +345,7 @@ impl UndoRun<'_> {
             timeline,
             plan_revision: arguments.plan_revision.unwrap_or(current_revision),
             snapshot: None,
+            last_revision: self.interval.as_ref().map(|interval| *interval.revisions.end()),
             is_object_only,
             is_started: false,
             saved_at_ms: now_ms(),
@@ -407,6 +428,7 @@ impl UndoRun<'_> {
         let common = self.request.common;
         let may_be_searched = match &self.request.subject {
             UndoSelection::Object(_) => true,
+            UndoSelection::Interval(_) => false,
             UndoSelection::Keys(range) => {
                 range.end.is_empty() && (!common.has_point() || common.plan_revision.is_some())
             }
@@ -428,6 +450,7 @@ impl UndoRun<'_> {
         let required = match &self.request.subject {
             UndoSelection::Keys(range) => range.clone(),
             UndoSelection::Object(named) => single(&named.key),
+            UndoSelection::Interval(_) => single(&range.key),
         };
         let excluded = self.source.excluded(point).await?;
         let is_routine = |prefix: &[u8]| prefix.ends_with(b"leases/") || prefix.ends_with(b"/events/");
@@ -473,6 +496,7 @@ impl UndoRun<'_> {
         };
         let (keys, goal) = match &request.subject {
             UndoSelection::Object(named) => (None, Some(UndoTarget::Named(named.clone()))),
+            UndoSelection::Interval(_) => (None, self.interval.clone().map(UndoTarget::Interval)),
             UndoSelection::Keys(range) => {
                 let mut comparison = RangeComparison {
                     range: range.clone(),
@@ -546,6 +570,9 @@ impl UndoRun<'_> {
     }
 
     fn save_copy(&self, work: &mut PlannedWrites, plan: &SavedPlan) -> Result<CopyFile, CommandError> {
+        if self.interval.is_some() {
+            return Err(CommandError::failed("an interval needs the history itself"));
+        }
         if !self.request.keys.written_in.is_empty() {
             return Err(CommandError::failed("--written-in needs the history itself"));
         }
@@ -669,7 +696,7 @@ impl UndoRun<'_> {
         if self.request.is_namespace() && !plan.is_object_only {
             self.reporter.notes.push(kubernetes::LIMITS.to_owned());
         }
-        if self.reporter.count(UndoAction::Conflict) == 0 {
+        if self.reporter.count(UndoAction::Conflict) == 0 || self.interval.is_some() {
             return;
         }
         let note = "Keys in conflict are left as they are; 'almadia history KEY' shows who changed one.";

@@ -41,7 +41,8 @@ impl ObjectOverview {
             .or_default()
             .entry(step.action())
             .or_default() += 1;
-        if self.is_full || matches!(step.action(), UndoAction::Conflict | UndoAction::Fail) {
+        if self.is_full || step.is_missing || matches!(step.action(), UndoAction::Conflict | UndoAction::Fail)
+        {
             return Some(indented(&step.details));
         }
         let similar = self

@@ -32,6 +32,7 @@ pub(super) struct Reporter {
     output: Output,
     is_applied: bool,
     counts: [u64; WORDS.len()],
+    missing_count: u64,
     /// The revisions that the undo wrote.
     pub revisions: BTreeSet<i64>,
     /// Keeps those revisions for a later run.
@@ -54,6 +55,7 @@ impl Reporter {
             output,
             is_applied,
             counts: Default::default(),
+            missing_count: 0,
             revisions: BTreeSet::new(),
             progress: None,
             has_leases: false,
@@ -74,9 +76,9 @@ impl Reporter {
         self.counts[..=UndoAction::Delete as usize].iter().sum()
     }
 
-    /// Whether a key is in conflict or has failed.
+    /// Whether a key is in conflict, has failed or stays missing.
     pub fn is_incomplete(&self) -> bool {
-        self.count(UndoAction::Conflict) + self.count(UndoAction::Fail) > 0
+        self.count(UndoAction::Conflict) + self.count(UndoAction::Fail) + self.missing_count > 0
     }
 
     /// Decrements the count for a key that is about to be reported again.
@@ -88,6 +90,7 @@ impl Reporter {
     /// Prints a step, with the revision that wrote it. Only the diff of a Kubernetes object shows values.
     pub fn step(&mut self, step: &UndoStep, revision: Option<i64>) -> Result<(), CommandError> {
         self.counts[step.action() as usize] += 1;
+        self.missing_count += u64::from(step.is_missing);
         if let Some(revision) = revision
             && self.revisions.insert(revision)
             && let Some(progress) = &mut self.progress
@@ -108,6 +111,7 @@ impl Reporter {
             ("action".to_owned(), action.into()),
         ]);
         insert_bytes(&mut object, "key", &step.key);
+        object.extend(step.is_missing.then(|| ("missing".to_owned(), true.into())));
         object.extend(revision.map(|revision| ("revision".to_owned(), revision.into())));
         if !step.reason.is_empty() {
             text += &format!(" ({})", printable(step.reason.as_bytes()));
@@ -145,6 +149,12 @@ impl Reporter {
         };
         let mut lines = self.overview.lines(|action| WORDS[action as usize][0]);
         lines.push(format!("{title} to {point}: {}.", shown.join(", ")));
+        lines.extend((self.missing_count > 0).then(|| {
+            format!(
+                "Skipped objects that nothing else brings back: {}.",
+                self.missing_count
+            )
+        }));
         lines.extend(self.notes.iter().chain(&self.text_notes).cloned());
         lines.push(match &command {
             Some(command) => format!("{introduction}\n  {command}\n"),

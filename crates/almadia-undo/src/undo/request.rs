@@ -1,19 +1,19 @@
 //! Describes an undo request, and builds the follow-up commands that it suggests.
 
-use std::os::unix::ffi::OsStrExt;
-
 use almadia_client::key_range::{KeyRange, prefix_end};
 use almadia_kube::{Layout, NAMESPACES, ObjectKey};
 
 use super::arguments::{CommonArguments, KeyOptions};
+use super::flags::{self, with_value};
 use super::kubernetes::helm::RELEASES;
 use super::kubernetes::{NamedObject, registry};
 use super::report::{Reporter, shell_word};
-use super::revisions;
+use super::revisions::{self, RevisionInterval};
 use super::saved::SavedPlan;
 use super::step::{ExpiredLeasePolicy, LiveLeasePolicy};
 use crate::history::diff::printable;
 use crate::installation::Installation;
+use crate::kube::selector::{ChangeSelector, SelectorArguments};
 
 const OVERWRITE_LEASES: &str = "--live-leases overwrite";
 
@@ -23,6 +23,8 @@ pub(super) struct UndoRequest<'a> {
     pub subject: UndoSelection,
     pub layout: Installation,
     pub keys: KeyOptions,
+    /// The flags with which printed commands reach the cluster.
+    pub connection: Vec<String>,
     /// Whether the user has accepted a source with another history.
     pub allows_other_cluster: bool,
     pub common: &'a CommonArguments,
@@ -33,10 +35,28 @@ pub(super) struct UndoRequest<'a> {
 pub(super) enum UndoSelection {
     Keys(KeyRange),
     Object(NamedObject),
+    Interval(Box<IntervalSelection>),
+}
+
+/// The changes that `kube undo` selects without an object.
+#[derive(Clone)]
+pub(super) struct IntervalSelection {
+    pub arguments: SelectorArguments,
+    pub selector: ChangeSelector,
+}
+
+impl IntervalSelection {
+    /// The interval of a plan in revisions, which keep their meaning.
+    pub fn revisions(&self, plan: &SavedPlan) -> Vec<RevisionInterval> {
+        match plan.last_revision.filter(|_| self.selector.revisions.is_empty()) {
+            Some(last) => vec![plan.to_revision + 1..=last],
+            None => self.selector.revisions.clone(),
+        }
+    }
 }
 
 /// Describes the object at a key for display.
-pub(super) fn describe(layout: &Layout, key: &[u8]) -> String {
+pub(crate) fn describe(layout: &Layout, key: &[u8]) -> String {
     let name = layout.parse(key).map(|object| match object.namespace {
         Some(namespace) => format!("{object} in namespace {namespace}"),
         None => object.to_string(),
@@ -49,7 +69,7 @@ impl UndoRequest<'_> {
     pub fn range(&self) -> KeyRange {
         match &self.subject {
             UndoSelection::Keys(range) => range.clone(),
-            UndoSelection::Object(_) => registry(&self.layout),
+            UndoSelection::Object(_) | UndoSelection::Interval(_) => registry(&self.layout),
         }
     }
 
@@ -58,6 +78,7 @@ impl UndoRequest<'_> {
         match &self.subject {
             UndoSelection::Keys(range) => printable(&range.key),
             UndoSelection::Object(named) => describe(&self.layout, &named.key),
+            UndoSelection::Interval(_) => "the interval".to_owned(),
         }
     }
 
@@ -80,7 +101,10 @@ impl UndoRequest<'_> {
     /// Identifies the runs that share a plan: those with the same cluster, keys, source and point.
     pub fn identity(&self, cluster_id: u64) -> String {
         let point = &self.common.point;
-        let mut flags = self.source_flags(point.timeline);
+        let mut flags = flags::source(&self.common.source, point.timeline);
+        if let UndoSelection::Interval(interval) = &self.subject {
+            flags.push(format!("{:?}", interval.arguments));
+        }
         flags.extend(
             point
                 .to_time
@@ -121,18 +145,28 @@ impl UndoRequest<'_> {
 
     /// Returns the command that reverses the reported writes, if there are any.
     pub fn reverse_command(&self, reporter: &Reporter) -> Option<String> {
-        let mut flags = vec![format!("--to-revision {}", reporter.revisions.first()? - 1)];
-        flags.extend(revisions::flags(&revisions::intervals(&reporter.revisions)));
+        let point = format!("--to-revision {}", reporter.revisions.first()? - 1);
+        let mut flags = Vec::from_iter(revisions::flags(&revisions::intervals(&reporter.revisions)));
         flags.push("--delete-created".to_owned());
         let has_leases = reporter.has_leases || self.common.live_leases == LiveLeasePolicy::Overwrite;
         flags.extend(has_leases.then(|| OVERWRITE_LEASES.to_owned()));
         flags.extend(self.common.overwrite.then(|| "--overwrite".to_owned()));
-        Some(self.range_command(&flags))
+        flags.extend(self.access_flags());
+        Some(match self.subject {
+            UndoSelection::Interval(_) => format!("almadia kube undo --controllers {}", self.join(&flags)),
+            _ => self.range_command(&[vec![point], flags].concat()),
+        })
+    }
+
+    /// The command that shows a plan for the changes in these revisions.
+    pub fn interval_command(&self, intervals: &[RevisionInterval], plan: &SavedPlan) -> String {
+        let flags = Vec::from_iter(revisions::flags(intervals).chain(self.option_flags(plan)));
+        format!("almadia kube undo {}", self.join(&flags))
     }
 
     /// The command that deletes the named object again.
     pub fn delete_command(&self) -> Option<String> {
-        self.object().map(|object| match self.is_namespace() {
+        let command = self.object().map(|object| match self.is_namespace() {
             true => format!("kubectl delete namespace {}", shell_word(object.name.as_bytes())),
             false if self.is_release() => {
                 let [name, namespace] = [object.name, object.namespace.unwrap_or_default()]
@@ -140,28 +174,38 @@ impl UndoRequest<'_> {
                 format!("helm uninstall {name} -n {namespace}")
             }
             false => format!("kubectl delete {}", operands(object)),
-        })
+        })?;
+        Some(
+            self.kubeconfig_flag()
+                .iter()
+                .fold(command, |command, flag| format!("{command} {flag}")),
+        )
     }
 
     fn object(&self) -> Option<ObjectKey<'_>> {
         match &self.subject {
-            UndoSelection::Keys(_) => None,
+            UndoSelection::Keys(_) | UndoSelection::Interval(_) => None,
             UndoSelection::Object(named) => self.layout.parse(&named.key),
         }
     }
 
     fn plan_flags(&self, plan: &SavedPlan) -> Vec<String> {
-        let (common, mut flags) = (self.common, vec![format!("--to-revision {}", plan.to_revision)]);
-        flags.extend(self.source_flags(plan.timeline));
-        let identities = common.source.identity.files().iter();
+        let mut flags = match &self.subject {
+            UndoSelection::Interval(interval) => revisions::flags(&interval.revisions(plan)).collect(),
+            _ => vec![format!("--to-revision {}", plan.to_revision)],
+        };
+        flags.extend(self.option_flags(plan));
+        let is_alone = matches!(&self.subject, UndoSelection::Object(named) if !named.has_dependents);
+        flags.extend(is_alone.then(|| "--no-dependents".to_owned()));
         flags
-            .extend(identities.map(|path| format!("--identity {}", shell_word(path.as_os_str().as_bytes()))));
+    }
+
+    fn option_flags(&self, plan: &SavedPlan) -> Vec<String> {
+        let (common, mut flags) = (self.common, flags::source(&self.common.source, plan.timeline));
+        flags.extend(flags::identities(&common.source));
         let formats = common.assume_readable.iter();
         flags.extend(formats.map(|format| format!("--assume-readable {}", shell_word(format.as_bytes()))));
-        let kubeconfig = common.kubeconfig.iter();
-        flags.extend(
-            kubeconfig.map(|path| format!("--kubeconfig {}", shell_word(path.as_os_str().as_bytes()))),
-        );
+        flags.extend(self.access_flags());
         let switches = [
             (self.keys.delete_created, "--delete-created"),
             (
@@ -173,10 +217,6 @@ impl UndoRequest<'_> {
             (common.allow_partial, "--allow-partial"),
             (self.allows_other_cluster, "--allow-other-cluster"),
             (common.ignore_quota, "--ignore-quota"),
-            (
-                matches!(&self.subject, UndoSelection::Object(named) if !named.has_dependents),
-                "--no-dependents",
-            ),
         ];
         flags.extend(
             switches
@@ -187,15 +227,14 @@ impl UndoRequest<'_> {
         flags
     }
 
-    fn source_flags(&self, timeline: Option<u32>) -> Vec<String> {
-        let from = self
-            .common
-            .source
-            .from
-            .iter()
-            .map(|from| format!("--from {}", shell_word(from.as_os_str().as_bytes())));
-        from.chain(timeline.map(|number| format!("--timeline {number}")))
-            .collect()
+    fn access_flags(&self) -> impl Iterator<Item = String> {
+        self.kubeconfig_flag()
+            .into_iter()
+            .chain(self.connection.iter().cloned())
+    }
+
+    fn kubeconfig_flag(&self) -> Option<String> {
+        Some(with_value("--kubeconfig", self.common.kubeconfig.as_ref()?))
     }
 
     fn join(&self, flags: &[String]) -> String {
@@ -212,6 +251,12 @@ impl UndoRequest<'_> {
                 )
             }
             (_, Some(object)) => format!("almadia kube undo {} {}", operands(object), self.join(flags)),
+            (UndoSelection::Interval(interval), _) => {
+                let filters = interval
+                    .arguments
+                    .object_flags(interval.selector.objects.namespace.as_deref());
+                format!("almadia kube undo {}", self.join(&[&filters, flags].concat()))
+            }
             (_, None) => self.range_command(flags),
         }
     }

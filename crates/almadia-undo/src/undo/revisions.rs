@@ -19,10 +19,10 @@ use crate::source::{HistoryItem, HistoryQuery, HistorySource};
 const FLAG_INTERVALS_MAX: usize = 2000;
 
 /// An inclusive range of revisions.
-pub(super) type RevisionInterval = RangeInclusive<i64>;
+pub(crate) type RevisionInterval = RangeInclusive<i64>;
 
 /// Parses `7` or `7-9`.
-pub(super) fn parse_interval(text: &str) -> Result<RevisionInterval, &'static str> {
+pub(crate) fn parse_interval(text: &str) -> Result<RevisionInterval, &'static str> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let interval = point::revision(first)?..=point::revision(last)?;
     match interval.is_empty() {
@@ -32,7 +32,7 @@ pub(super) fn parse_interval(text: &str) -> Result<RevisionInterval, &'static st
 }
 
 /// The flags that select these revisions.
-pub(super) fn flags(intervals: &[RevisionInterval]) -> impl Iterator<Item = String> {
+pub(crate) fn flags(intervals: &[RevisionInterval]) -> impl Iterator<Item = String> {
     let format = |interval: &RevisionInterval| match (interval.start(), interval.end()) {
         (first, last) if first == last => first.to_string(),
         (first, last) => format!("{first}-{last}"),
@@ -53,8 +53,14 @@ pub(super) fn intervals(revisions: &BTreeSet<i64>) -> Vec<RevisionInterval> {
     runs.map(|run| run[0]..=run[run.len() - 1]).collect()
 }
 
+/// Returns the smallest interval that contains all others.
+pub(crate) fn hull(intervals: &[RevisionInterval]) -> Option<RevisionInterval> {
+    let first = intervals.iter().map(RevisionInterval::start).min()?;
+    Some(*first..=*intervals.iter().map(RevisionInterval::end).max()?)
+}
+
 /// Returns an O(log n) predicate for whether a revision is in any of the intervals, which may overlap.
-fn contained_in(intervals: &[RevisionInterval]) -> impl Fn(i64) -> bool {
+pub(crate) fn contained_in(intervals: &[RevisionInterval]) -> impl Fn(i64) -> bool {
     let (mut starts, mut ends): (Vec<i64>, Vec<i64>) = intervals
         .iter()
         .cloned()
@@ -72,6 +78,7 @@ pub(crate) fn query(range: &KeyRange, revisions: RevisionInterval) -> HistoryQue
     HistoryQuery {
         keys: Some(range.clone()),
         events: false,
+        skipped: Vec::new(),
         first_revision: *revisions.start(),
         last_revision: *revisions.end(),
         since_ms: None,
@@ -117,7 +124,7 @@ pub(super) async fn written_keys(
             .iter()
             .flat_map(|interval| [*interval.start(), *interval.end()])
     };
-    let Some((first, last)) = bounds().min().zip(bounds().max()) else {
+    let Some((first, last)) = hull(intervals).map(RevisionInterval::into_inner) else {
         return Ok(None);
     };
     let mut keys = KeyTableBuilder::new();

@@ -21,6 +21,8 @@ pub(super) struct SavedPlan {
     /// The target revision and its time, which is 0 if unknown.
     pub to_revision: i64,
     pub to_time_ms: u64,
+    /// The last revision of the interval that is undone.
+    pub last_revision: Option<i64>,
     /// The archive timeline that contains the target revision.
     pub timeline: Option<u32>,
     /// The cluster's revision when the plan was made.
@@ -98,6 +100,7 @@ impl PlanFile {
             timeline: saved["timeline"]
                 .as_u64()
                 .and_then(|number| number.try_into().ok()),
+            last_revision: saved["last_revision"].as_i64(),
             plan_revision: saved["plan_revision"].as_i64()?,
             snapshot: saved["snapshot"].as_u64(),
             is_object_only: saved["is_object_only"] == true,
@@ -116,6 +119,7 @@ impl PlanFile {
             "to_revision": plan.to_revision,
             "to_time_ms": plan.to_time_ms,
             "timeline": plan.timeline,
+            "last_revision": plan.last_revision,
             "plan_revision": plan.plan_revision,
             "snapshot": plan.snapshot,
             "is_object_only": plan.is_object_only,
@@ -150,6 +154,7 @@ mod tests {
         snapshot: Some(u64::MAX),
         is_object_only: true,
         is_started: false,
+        last_revision: Some(7),
         saved_at_ms: 1000,
     };
 

@@ -15,14 +15,14 @@ use tempfile::SpooledTempFile;
 const MEMORY_BYTES_MAX: usize = 4 << 20;
 
 /// A spool that is being written.
-pub(super) struct SpoolWriter<M> {
+pub(crate) struct SpoolWriter<M> {
     file: BufWriter<SpooledTempFile>,
     space: SpaceGuard<()>,
     message: PhantomData<M>,
 }
 
 /// A readable sequence of messages, stored in memory or in a temporary file.
-pub(super) struct Spool<M> {
+pub(crate) struct Spool<M> {
     file: BufReader<SpooledTempFile>,
     space: SpaceGuard<()>,
     message: PhantomData<M>,

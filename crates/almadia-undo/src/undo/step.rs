@@ -68,6 +68,9 @@ pub(super) struct UndoStep {
     /// The size of the value that the write replaces or deletes.
     #[prost(uint32, tag = "14")]
     pub replaced_bytes: u32,
+    /// Whether a skipped object was asked for and stays missing, which makes the undo incomplete.
+    #[prost(bool, tag = "15")]
+    pub is_missing: bool,
 }
 
 /// The values of `--expired-leases`.

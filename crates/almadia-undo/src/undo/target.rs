@@ -19,6 +19,14 @@ impl UndoRun<'_> {
         &mut self,
         current_revision: i64,
     ) -> Result<(EarlierState, bool), CommandError> {
+        self.read_interval(None).await?;
+        if let Some(interval) = &self.interval {
+            let (revision, timeline) = (interval.revisions.start() - 1, interval.timeline);
+            return Ok((
+                self.locate(RequestedPoint::Revision(revision), timeline).await?,
+                false,
+            ));
+        }
         let search = self.search(current_revision);
         let moment = match (
             self.source.undo_target(&self.request.common.point),
@@ -29,13 +37,14 @@ impl UndoRun<'_> {
             (Ok(None), UndoSelection::Keys(range)) if range.end.is_empty() => {
                 search.find_for_key(&range.key).await?
             }
-            (Ok(None), UndoSelection::Keys(_)) => return Err(arguments::no_point()),
+            (Ok(None), _) => return Err(arguments::no_point()),
             (Err(bad), _) => {
                 let nearest = self.source.nearest(bad.guess).await;
                 return Err(bad.into_error(nearest));
             }
         };
         self.narrow(!moment.is_deletion);
+        self.has_found_deletion = moment.is_deletion;
         self.has_gaps = !moment.gaps.is_empty();
         self.reporter.notes.push(moment.note);
         self.reporter.notes.extend(moment.gaps);

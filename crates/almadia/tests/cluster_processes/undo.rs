@@ -2,6 +2,7 @@
 
 mod by_name;
 mod compactions;
+mod intervals;
 mod model;
 mod namespace;
 mod plans;

@@ -1,8 +1,8 @@
 //! Serves `/console/changes`: the latest revisions or deletions of all keys, without values.
 
 use super::history::{below, with_provenance};
-use super::parameter;
 use super::scan::{BackwardSearch, off_request_path};
+use super::{parameter, selector};
 use crate::auth::base64;
 use crate::backend::ApiBackend;
 use crate::context::{Caller, ServiceContext};
@@ -19,7 +19,7 @@ const PAGE_MAX: usize = 15;
 /// Longer keys are truncated.
 const KEY_BYTES_MAX: usize = 1024;
 
-/// Returns the revisions before the parameter `below`; with `deleted=true`, only those that deleted keys.
+/// Returns the revisions before the parameter `below`; with `deleted=true`, only those that deleted selected keys.
 pub(super) async fn json<B: ApiBackend>(
     shared: &ServiceContext<B>,
     caller: &Caller,
@@ -27,7 +27,9 @@ pub(super) async fn json<B: ApiBackend>(
 ) -> Result<String, Status> {
     let search = BackwardSearch {
         key: Bytes::new(),
-        only_deletions: parameter(query, "deleted") == Some("true"),
+        deletions: (parameter(query, "deleted") == Some("true"))
+            .then(|| selector::parse(query))
+            .transpose()?,
         below: below(query)?.unwrap_or(Revision(i64::MAX)),
         revisions_max: PAGE_MAX,
     };

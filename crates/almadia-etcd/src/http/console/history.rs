@@ -130,7 +130,7 @@ fn add_retained_versions(
         .map_or(view.compacted(), |(record, _)| record.mod_revision());
     let search = BackwardSearch {
         key: asked.key.clone().into(),
-        only_deletions: false,
+        deletions: None,
         below: Revision(newest.get() + 1).min(asked.below.unwrap_or(Revision(i64::MAX))),
         revisions_max: PAGE_MAX.saturating_sub(versions.len()).max(1),
     };

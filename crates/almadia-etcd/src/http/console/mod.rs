@@ -16,6 +16,7 @@ mod origins;
 pub(crate) mod process_stats;
 mod reports;
 mod scan;
+mod selector;
 mod stream;
 mod usage;
 

@@ -4,7 +4,7 @@ use almadia_kube::{Kind, Layout, decode, hide_bookkeeping, hide_secrets, is_obje
 use serde_json::{Value, json};
 
 /// Larger values are not parsed, because the result can take hundreds of times their size.
-const VALUE_BYTES_MAX: usize = 64 * 1024;
+pub(super) const VALUE_BYTES_MAX: usize = 64 * 1024;
 
 /// Longer YAML is truncated.
 const YAML_BYTES_MAX: usize = 128 * 1024;
@@ -12,7 +12,7 @@ const YAML_BYTES_MAX: usize = 128 * 1024;
 /// Maximum number of path segments in an API server's `--etcd-prefix`. Objects below a longer one get no name.
 const PREFIX_DEPTH_MAX: usize = 8;
 
-const DEFAULT_PREFIX: &str = "/registry";
+pub(super) const DEFAULT_PREFIX: &str = "/registry";
 
 /// Describes the change between two values, either of which may be missing. Returns `None` for other data.
 pub(super) fn describe(key: &[u8], before: Option<&[u8]>, after: Option<&[u8]>) -> Option<Value> {
@@ -58,7 +58,7 @@ fn read(value: Option<&[u8]>) -> Result<Value, String> {
 
 /// Returns the arguments by which `almadia kube` finds the object. The prefix is the one that makes key and metadata agree,
 /// or for an unreadable object the one that is followed by a built-in kind or an API group.
-fn name(key: &str, object: &Value) -> Option<Value> {
+pub(super) fn name(key: &str, object: &Value) -> Option<Value> {
     let metadata = &object["metadata"];
     let namespace = metadata["namespace"]
         .as_str()

@@ -2,10 +2,12 @@
 //!
 //! Both can only be read forwards, so the search reads ever larger windows of revisions, the newest first.
 
+use super::selector::is_selected;
 use crate::backend::ApiBackend;
 use crate::context::{Caller, ServiceContext};
 use crate::error::ApiError;
 use almadia_command::Revision;
+use almadia_kube::internal::ObjectSelector;
 use almadia_member::access::Freshness;
 use almadia_store::{Change, ChangeQuery, Refusal, RequiredPermission, View};
 use bytes::Bytes;
@@ -23,7 +25,8 @@ const REVISION_CHANGES_MAX: usize = 1000;
 pub(super) struct BackwardSearch {
     /// Empty for all keys.
     pub(super) key: Bytes,
-    pub(super) only_deletions: bool,
+    /// Limits the search to these deletions.
+    pub(super) deletions: Option<ObjectSelector>,
     /// The exclusive upper revision.
     pub(super) below: Revision,
     pub(super) revisions_max: usize,
@@ -80,7 +83,10 @@ impl BackwardSearch {
         while below > first && found.len() < self.revisions_max {
             let (start, room) = ((below - width).max(first), self.revisions_max - found.len());
             let mut query = ChangeQuery::new(self.key.clone(), Bytes::new(), (Revision(start), 0));
-            (query.last, query.previous) = (Revision(below - 1), !self.key.is_empty());
+            (query.last, query.previous) = (
+                Revision(below - 1),
+                !self.key.is_empty() || self.deletions.is_some(),
+            );
             let mut window = VecDeque::new();
             while query.from.0 <= query.last {
                 // The first window always completes, so that a continued search makes progress.
@@ -101,6 +107,16 @@ impl BackwardSearch {
         Ok((found, (below > first).then_some(Revision(below))))
     }
 
+    fn matches(&self, change: &Change) -> bool {
+        let value = change
+            .previous
+            .as_ref()
+            .map_or(&[][..], |previous| previous.value());
+        self.deletions.as_ref().is_none_or(|selector| {
+            change.record.is_tombstone() && is_selected(selector, change.record.key(), value)
+        })
+    }
+
     /// Adds the next page to `window`, and advances the query.
     fn read_page<T>(
         &self,
@@ -114,7 +130,7 @@ impl BackwardSearch {
             false => view.read_changes(query, |_| true)?,
         };
         let changes = page.changes.into_iter();
-        for change in changes.filter(|change| !self.only_deletions || change.record.is_tombstone()) {
+        for change in changes.filter(|change| self.matches(change)) {
             let revision = change.record.mod_revision();
             match window.back_mut() {
                 Some(last) if last.revision == revision => last.count += 1,

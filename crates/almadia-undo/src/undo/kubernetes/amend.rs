@@ -11,13 +11,13 @@ use super::content::{self, ObjectEditor, at};
 use super::immutable::{self, OnDifference};
 use super::inventory::{CLAIMS, Entry, SERVICES, VOLUMES};
 use super::planner::{ObjectDecision, ObjectDecisions, Planner, WritePurpose};
-use super::{addresses, exclusive, helm, jobs, observed, volumes};
+use super::{addresses, authors, exclusive, helm, jobs, observed, volumes};
 use crate::undo::shell_word;
 
 /// The changes to one version before it is written.
 #[derive(Default)]
 pub(super) struct Amendment<'a> {
-    copies: Vec<(Vec<&'static str>, &'a Entry)>,
+    copies: Vec<(Vec<String>, &'a Entry)>,
     edits: Vec<(Vec<String>, Option<Value>)>,
     /// What the user must know about the result.
     pub remarks: Vec<String>,
@@ -38,7 +38,8 @@ impl<'a> Amendment<'a> {
 
     /// Takes a field from another version.
     pub fn copy(&mut self, path: &[&'static str], source: &'a Entry) {
-        self.copies.push((path.to_vec(), source));
+        self.copies
+            .push((path.iter().map(|name| (*name).to_owned()).collect(), source));
     }
 
     /// Keeps what controllers have written since `earlier`.
@@ -73,7 +74,9 @@ impl<'a> Amendment<'a> {
     pub fn apply(&self, entry: &Entry) -> Result<Result<ObjectEditor, DecodeError>, CommandError> {
         let mut editor = ObjectEditor(entry.value()?);
         for (path, source) in &self.copies {
-            if let Err(error) = editor.copy(path, &source.value()?) {
+            if let Err(error) =
+                editor.copy(&Vec::from_iter(path.iter().map(String::as_str)), &source.value()?)
+            {
                 return Ok(Err(error));
             }
         }
@@ -97,11 +100,25 @@ pub(super) fn amendments<'a>(
         let amendment = amendments.entry(*key).or_default();
         if let (WritePurpose::Revert, Some(current)) = (purpose, planner.current.get(key)) {
             amendment.keep_observed(entry, current)?;
+            if planner
+                .goal
+                .interval()
+                .is_some_and(|interval| !interval.includes_routine)
+            {
+                let fields = authors::differences(&entry.value()?, &current.value()?)
+                    .into_iter()
+                    .flatten();
+                amendment.copies.extend(
+                    fields
+                        .filter(|field| field.is_by_controller)
+                        .map(|field| (field.path, current)),
+                );
+            }
             // Without a difference in content, --overwrite has asked for the earlier status and finalizers.
             if content::is_same(&entry.value()?, &current.value()?) {
                 amendment
                     .copies
-                    .retain(|(path, _)| !matches!(path[..], ["status"] | [_, "finalizers"]));
+                    .retain(|(path, _)| path[..] != ["status"] && path[1..] != ["finalizers"]);
             }
         }
         if let Some(current) = planner.current.get(key) {

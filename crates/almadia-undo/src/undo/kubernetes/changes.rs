@@ -29,7 +29,7 @@ pub(super) fn revert_lines(
     value: &Bytes,
 ) -> Result<Vec<String>, CommandError> {
     // A Helm record contains the Secrets of its release, even if it is a ConfigMap.
-    if earlier.release.as_ref().is_some_and(|role| role.record.is_some()) {
+    if super::helm::is_record(earlier) {
         return Ok(Vec::new());
     }
     // The lines are spooled with their step.

@@ -68,7 +68,7 @@ pub(super) fn at<'a>(object: &'a Value, path: &[&str]) -> &'a Value {
 }
 
 /// The items of a list; none for any other value.
-pub(super) fn items(list: &Value) -> &[Value] {
+pub(crate) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 

@@ -54,14 +54,13 @@ impl ObjectWrite {
 }
 
 impl ObjectHistory {
-    /// Finds the mark of an uninstall in the history of an encrypted Helm record. Helm writes a release's last record twice
-    /// to deploy it, so a third write that directly precedes the removal is the mark.
-    pub fn infer_uninstall(&mut self) {
-        if let [.., mark, last] = &mut self.writes[..]
-            && (mark.phase, last.phase) == (ObjectPhase::Unreadable, ObjectPhase::Removed)
-            && mark.version > 2
+    /// Treats the writes of an encrypted Helm record from this index on as those of an uninstall.
+    pub fn mark_uninstalled(&mut self, start: usize) {
+        for write in self.writes[start..]
+            .iter_mut()
+            .filter(|write| write.phase == ObjectPhase::Unreadable)
         {
-            mark.phase = ObjectPhase::Terminating;
+            write.phase = ObjectPhase::Terminating;
         }
     }
 

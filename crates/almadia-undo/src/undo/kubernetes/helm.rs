@@ -138,3 +138,8 @@ pub(super) fn last_records(state: &Inventory) -> HashMap<&HelmRelease, &Entry> {
 pub(super) fn is_marked(entry: &Entry) -> bool {
     entry.release.as_ref().is_some_and(|role| role.is_uninstalled)
 }
+
+/// Whether the entry is a record of a release.
+pub(super) fn is_record(entry: &Entry) -> bool {
+    entry.release.as_ref().is_some_and(|role| role.record.is_some())
+}

@@ -179,10 +179,7 @@ impl Entry {
 
     /// Returns true if controllers create this object in every namespace.
     pub fn is_automatic(&self) -> bool {
-        matches!(
-            (&*self.resource, &*self.name),
-            ("serviceaccounts", "default") | ("configmaps", "kube-root-ca.crt")
-        )
+        is_automatic(&self.resource, &self.name)
     }
 }
 
@@ -312,4 +309,12 @@ impl Inventory {
 /// Whether deleting an object of this resource deletes everything in it.
 pub(super) fn is_container(resource: &str) -> bool {
     resource == NAMESPACES || resource == DEFINITIONS
+}
+
+/// Whether controllers create this object in every namespace.
+pub(super) fn is_automatic(resource: &str, name: &str) -> bool {
+    matches!(
+        (resource, name),
+        ("serviceaccounts", "default") | ("configmaps", "kube-root-ca.crt")
+    )
 }

@@ -7,13 +7,15 @@
 mod addresses;
 mod amend;
 mod api_checks;
+pub(crate) mod authors;
 mod changes;
-mod content;
+pub(crate) mod content;
 mod deletion;
 mod exclusive;
 mod graph;
 pub(super) mod helm;
 mod immutable;
+pub(super) mod interval;
 mod inventory;
 mod jobs;
 mod kubectl;
@@ -30,9 +32,11 @@ mod stalled;
 #[cfg(test)]
 mod tests;
 pub(super) mod undo_point;
+pub(crate) mod uninstall;
 mod volumes;
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
@@ -50,10 +54,12 @@ use super::{current_header, single};
 pub(super) use crate::installation::registry;
 use crate::source::{HistoryPoint, HistorySource};
 use helm::HelmRelease;
+use interval::IntervalTarget;
 use inventory::{CLAIMS, Entry, Inventory, ObjectScope, SERVICES, VOLUMES};
 use kubectl::Kubectl;
 use planner::{Planner, WritePurpose};
 use round::RestoreRound;
+use undo_point::UndoPointFinder;
 
 /// A note on what is not restored, printed with every namespace plan.
 pub(super) const LIMITS: &str = "Only the objects come back. Volumes and load balancers that were really deleted are gone, \
@@ -78,6 +84,7 @@ pub(super) enum UndoTarget {
     /// The objects in a range of keys.
     Keys(BTreeSet<Bytes>),
     Named(NamedObject),
+    Interval(Rc<IntervalTarget>),
 }
 
 /// The plan for Kubernetes objects, which is updated as the cluster changes.
@@ -112,9 +119,16 @@ fn built_in_kind(owner: &OwnerReference) -> Option<&'static Kind> {
 }
 
 impl UndoTarget {
+    fn interval(&self) -> Option<&IntervalTarget> {
+        match self {
+            Self::Interval(interval) => Some(interval),
+            _ => None,
+        }
+    }
+
     fn named_key(&self) -> Option<&Bytes> {
         match self {
-            Self::Keys(_) => None,
+            Self::Keys(_) | Self::Interval(_) => None,
             Self::Named(named) => Some(&named.key),
         }
     }
@@ -123,7 +137,7 @@ impl UndoTarget {
     fn reverts(&self, earlier: &Entry, current: &Entry) -> bool {
         let may_be_marked = current.is_encrypted() && current.create_revision == earlier.create_revision;
         match self {
-            Self::Keys(_) => true,
+            Self::Keys(_) | Self::Interval(_) => true,
             Self::Named(named) => named.key == earlier.key && (!named.is_deletion_only || may_be_marked),
         }
     }
@@ -176,9 +190,16 @@ impl ObjectPlan {
             record
                 .release
                 .reject_newer_records(&planner.earlier, &planner.current)?;
+            let finder = UndoPointFinder {
+                source,
+                cluster,
+                request,
+                first_revision: origin.revision() + 1,
+                revision: rules.plan_revision,
+            };
+            uninstall::select_encrypted(&finder, &mut planner).await;
         }
-        let has_dependents = matches!(&planner.goal, UndoTarget::Named(named) if named.has_dependents);
-        let is_broad = has_dependents && (request.is_namespace() || request.is_release());
+        let is_broad = is_broad(request, &planner);
         // A copy has too few objects for this check, which its plan has passed.
         let warning = match request.common.allow_partial || matches!(origin, EarlierState::Copy(_)) {
             true => None,
@@ -193,6 +214,16 @@ impl ObjectPlan {
             api: Kubectl::new(request.common.kubeconfig.as_deref(), cluster.timeout()),
             unread: None,
         })
+    }
+
+    /// The objects that the plan covers.
+    pub fn selected(&self) -> &BTreeSet<Bytes> {
+        &self.planner.selected
+    }
+
+    /// Whether the key is that of a record of a Helm release.
+    pub fn is_release_record(&self, key: &[u8]) -> bool {
+        self.planner.earlier.get(key).is_some_and(helm::is_record)
     }
 
     /// Returns the steps planned from the current state.
@@ -284,6 +315,18 @@ impl ObjectPlan {
     }
 }
 
+/// Whether the plan restores a namespace or a release, which may have objects of any resource.
+fn is_broad(request: &UndoRequest<'_>, planner: &Planner) -> bool {
+    match &planner.goal {
+        UndoTarget::Keys(_) => false,
+        UndoTarget::Named(named) => named.has_dependents && (request.is_namespace() || request.is_release()),
+        UndoTarget::Interval(_) => planner
+            .earlier
+            .of(almadia_kube::NAMESPACES)
+            .any(|entry| planner.doomed.contains(&entry.key)),
+    }
+}
+
 /// Starts to receive the changes that [`catch_up`] will need, and those that the search for a point lacks in an archive.
 pub(super) async fn read_ahead(cluster: &Cluster, request: &UndoRequest<'_>, source: &HistorySource<'_>) {
     let objects = registry(&request.layout);
@@ -304,13 +347,16 @@ async fn load_planner(
 ) -> Result<Planner, CommandError> {
     match &goal {
         UndoTarget::Keys(keys) => scope.widen(keys),
+        UndoTarget::Interval(interval) => scope.widen(interval.keys()),
         UndoTarget::Named(named) => scope.widen([&named.key]),
     };
     loop {
-        let earlier = match origin {
+        let mut earlier = match origin {
             EarlierState::History(point) => Inventory::load(source, *point, &scope).await?,
             EarlierState::Copy(copy) => Inventory::read(&mut copy.earlier_objects, &scope)?,
         };
+        goal.interval()
+            .map_or(Ok(()), |interval| interval.keep_unselected(&mut earlier))?;
         let live_scope = ObjectScope {
             has_all_services: earlier.of(SERVICES).next().is_some(),
             ..scope.clone()

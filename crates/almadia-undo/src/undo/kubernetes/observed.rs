@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 
-use super::content::{at, items};
+use super::content::{at, items, text};
 
 /// A path of JSON names.
 pub(super) type FieldPath = &'static [&'static str];
@@ -46,6 +46,15 @@ const ASSIGNED: [(&str, FieldPath); 6] = [
 /// The field managers of autoscalers. In k3s and MicroK8s, the controllers have the name of the combined binary.
 const AUTOSCALERS: [&str; 4] = ["kube-controller-manager", "k3s", "kubelite", "keda"];
 
+/// The beginnings of the taints that show the condition of a Node.
+const CONDITION_TAINTS: [&str; 5] = [
+    "node.kubernetes.io/",
+    "node.cloudprovider.kubernetes.io/",
+    "node.cilium.io/",
+    "DeletionCandidateOfClusterAutoscaler",
+    "ToBeDeletedByClusterAutoscaler",
+];
+
 /// Returns the fields that controllers have changed between two versions of an object.
 pub(super) fn fields(old: &Value, new: &Value) -> Vec<FieldPath> {
     let mut paths = IN_EVERY_KIND.to_vec();
@@ -54,6 +63,7 @@ pub(super) fn fields(old: &Value, new: &Value) -> Vec<FieldPath> {
         .filter(|(kind, path)| new["kind"] == *kind && at(old, path).is_null());
     paths.extend(assigned.map(|(_, path)| path));
     match new["kind"].as_str() {
+        Some("Node") if own_taints(old).eq(own_taints(new)) => paths.push(&["spec", "taints"]),
         Some("Namespace") => paths.push(&["spec", "finalizers"]),
         Some("PersistentVolumeClaim") => paths.extend(CLAIM_ANNOTATIONS),
         Some("PersistentVolume") if new["spec"]["claimRef"]["uid"].is_string() => {
@@ -71,4 +81,13 @@ pub(super) fn fields(old: &Value, new: &Value) -> Vec<FieldPath> {
 /// Whether an entry of `managedFields` shows that an autoscaler has set the replica count.
 pub(super) fn is_autoscaler(entry: &Value) -> bool {
     entry["subresource"] == "scale" && AUTOSCALERS.iter().any(|name| entry["manager"] == *name)
+}
+
+/// The taints that people have set.
+fn own_taints(node: &Value) -> impl Iterator<Item = &Value> {
+    items(&node["spec"]["taints"]).iter().filter(|taint| {
+        let key = text(&taint["key"]);
+        key == "node.kubernetes.io/out-of-service"
+            || !CONDITION_TAINTS.iter().any(|start| key.starts_with(start))
+    })
 }

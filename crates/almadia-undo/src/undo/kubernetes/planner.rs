@@ -15,15 +15,16 @@ use super::graph::OwnerGraph;
 use super::immutable::{self, OnDifference};
 use super::inventory::{CLAIMS, Entry, Inventory, VOLUMES};
 use super::readable::CrdVersions;
-use super::{UndoTarget, helm, jobs, stalled};
+use super::{UndoTarget, authors, helm, jobs, stalled};
 use crate::undo::step::{
     CHANGED, CHANGED_AGAIN, CREATED_ADVICE, LOCK_ADVICE, LiveLeasePolicy, UndoAction, UndoPolicy, UndoStep,
 };
 
 const OVERWRITE_ADVICE: &str =
     "Existing objects that differ are kept; --overwrite gives them their earlier content.";
-const ENCRYPTED_ADVICE: &str =
-    "The owners of encrypted objects are unknown; 'almadia kube undo KIND/NAME' restores such an object.";
+const ENCRYPTED_ADVICE: &str = "The owners of encrypted objects are unknown without --encryption-provider-config; \
+    'almadia kube changes' prints a command that restores them with what was deleted at the same time.";
+const ORPHAN_REASON: &str = "its owner is not restored";
 const IMMUTABLE_ADVICE: &str = "Only a new object can have other immutable fields: delete the object with kubectl, and \
     undo again with this plan's --to-revision.";
 
@@ -89,21 +90,27 @@ pub(super) struct Planner {
     intended: Inventory,
     /// The objects that must not be written, each with a step that gives the reason.
     pub barred: HashMap<Bytes, UndoStep>,
+    /// Whether the history has shown which encrypted objects were deleted with the named one.
+    knows_encrypted_dependents: bool,
 }
 
 impl Planner {
     /// Creates a planner and selects the objects to undo. The current state is initialized from `planned`.
     pub fn new(goal: UndoTarget, rules: UndoPolicy, earlier: Inventory, planned: Inventory) -> Self {
         let graph = OwnerGraph::new(&earlier, &planned);
-        let selected = match &goal {
-            UndoTarget::Keys(keys) => keys.clone(),
-            UndoTarget::Named(named) => graph.select(&named.key, &planned, named.has_dependents),
-        };
         // An encrypted object does not show its deletion mark.
         let is_lost =
             |key: &&Bytes| !planned.is_intact(key) || planned.get(key).is_some_and(Entry::is_encrypted);
-        let lost = selected.iter().filter(is_lost).chain(goal.named_key());
-        let doomed = graph.with_dependents(lost.cloned());
+        let with_doomed = |selected: BTreeSet<Bytes>| {
+            let doomed =
+                graph.with_dependents(selected.iter().filter(is_lost).chain(goal.named_key()).cloned());
+            (selected, doomed)
+        };
+        let (selected, doomed) = match &goal {
+            UndoTarget::Keys(keys) => with_doomed(keys.clone()),
+            UndoTarget::Named(named) => with_doomed(graph.select(&named.key, &planned, named.has_dependents)),
+            UndoTarget::Interval(interval) => interval.select(&graph, [&earlier, &planned], rules),
+        };
         let uids = earlier
             .iter()
             .filter_map(|entry| Some((entry.uid()?.to_owned(), entry.key.clone())));
@@ -113,12 +120,22 @@ impl Planner {
             written: HashMap::new(),
             intended: earlier.clone(),
             barred: HashMap::new(),
+            knows_encrypted_dependents: false,
             goal,
             rules,
             earlier,
             planned,
             selected,
             doomed,
+        }
+    }
+
+    /// Selects the encrypted objects that were deleted with the named one.
+    pub fn add_encrypted_dependents(&mut self, keys: Vec<Bytes>) {
+        if matches!(&self.goal, UndoTarget::Named(named) if named.has_dependents) {
+            self.selected.extend(keys.iter().cloned());
+            self.doomed.extend(keys);
+            self.knows_encrypted_dependents = true;
         }
     }
 
@@ -226,11 +243,41 @@ impl Planner {
         }
     }
 
-    /// Returns whether skipping the object is a failure, because the user named it or this run already restored it.
-    pub fn is_essential(&self, key: &Bytes) -> bool {
+    /// Returns whether skipping the object is a failure, because the user selected it or this run already restored it.
+    pub fn is_essential(&self, key: &Bytes) -> Result<bool, CommandError> {
+        if let Some((interval, earlier)) = self.goal.interval().zip(self.earlier.get(key))
+            && interval.contains(key)
+            && !is_dispensable(earlier)?
+        {
+            return Ok(true);
+        }
         let is_regenerated =
             self.selected.len() > 1 && self.earlier.get(key).is_some_and(|entry| entry.is_regenerated);
-        self.goal.named_key() == Some(key) && !is_regenerated || self.written.contains_key(key)
+        Ok(self.goal.named_key() == Some(key) && !is_regenerated || self.written.contains_key(key))
+    }
+
+    /// Returns whether the step skips a dependent that nothing else brings back. For an orphan, its owner decides.
+    pub fn leaves_missing(&self, step: &UndoStep) -> Result<bool, CommandError> {
+        let is_skipped = step.action() == UndoAction::Skip && step.reason != ORPHAN_REASON;
+        let Some(earlier) = self.earlier.get(&step.key).filter(|_| is_skipped) else {
+            return Ok(false);
+        };
+        let is_wanted = match &self.goal {
+            UndoTarget::Keys(_) => false,
+            _ if self.selected.contains(&step.key) => true,
+            // Of the possible owners of an encrypted object, only releases and custom resources usually have one.
+            goal => {
+                !helm::is_record(earlier)
+                    && goal
+                        .named_key()
+                        .and_then(|key| self.earlier.get(key))
+                        .is_some_and(|named| helm::is_record(named) || named.built_in_kind().is_none())
+            }
+        };
+        Ok(is_wanted
+            && !earlier.is_terminating()
+            && !self.current.is_intact(&step.key)
+            && !is_dispensable(earlier)?)
     }
 
     fn judge_created(&self, current: &Entry) -> Result<UndoStep, CommandError> {
@@ -238,6 +285,10 @@ impl Planner {
         Ok(if !self.rules.deletes_created {
             UndoStep::new(key, UndoAction::Keep, "created since").advising(CREATED_ADVICE)
         } else if let Some(step) = self.protection(current) {
+            step
+        } else if let Some(interval) = self.goal.interval()
+            && let Some(step) = interval.judge_created(self, current)?
+        {
             step
         } else if self.has_changed(current)? {
             UndoStep::new(key, UndoAction::Conflict, CHANGED)
@@ -262,8 +313,12 @@ impl Planner {
         let is_mark_unwanted = match &self.goal {
             UndoTarget::Keys(keys) => current.is_none() || keys.len() == 1,
             UndoTarget::Named(named) => !self.earlier.is_intact(&named.key),
+            UndoTarget::Interval(_) => false,
         };
-        if let Some(step) = self.obstacle(earlier) {
+        if let Some(step) = self
+            .obstacle(earlier)
+            .or_else(|| self.goal.interval()?.judge_lost(self, earlier))
+        {
             return Ok(ObjectDecision::Step(step));
         }
         match current {
@@ -316,11 +371,18 @@ impl Planner {
         }
         if let Some((purpose, revision)) = self.written.get(key) {
             // Controllers fill in restored objects and scale their dependents, which loses nothing.
-            let is_edited =
-                *purpose == WritePurpose::Revert && !current.is_encrypted() && current.owners().is_empty();
+            let is_edited = *purpose == WritePurpose::Revert
+                && !current.is_encrypted()
+                && current.owners().is_empty()
+                && authors::is_edited(&old, &new);
             let is_lost =
                 !is_same && !earlier.is_automatic() && (is_edited || current.create_revision > *revision);
             return Ok(is_lost.then(|| ObjectDecision::Step(step(UndoAction::Conflict, CHANGED_AGAIN))));
+        }
+        if let Some(interval) = self.goal.interval()
+            && let Some(step) = interval.judge_existing(self, earlier, current)?
+        {
+            return Ok(Some(ObjectDecision::Step(step)));
         }
         let is_named = self.goal.named_key().is_some();
         Ok(Some(ObjectDecision::Step(if old == new && !is_named {
@@ -406,8 +468,8 @@ impl Planner {
             let mut owners = owners.chain(implicit.map(Some)).peekable();
             let is_skipped = |key| self.selected.contains(key) && self.outcome(verdicts, key).is_none();
             let is_orphan = owners.peek().is_some() && owners.all(|owner| owner.is_some_and(is_skipped));
-            let mut reason = (is_orphan && *purpose != WritePurpose::Revert)
-                .then(|| "its owner is not restored".to_owned());
+            let mut reason =
+                (is_orphan && *purpose != WritePurpose::Revert).then(|| ORPHAN_REASON.to_owned());
             for key in &entry.containers {
                 let Some(former) = self.earlier.get(key).or(self.current.get(key)) else {
                     continue;
@@ -441,7 +503,8 @@ impl Planner {
 
     /// Lists missing objects with unreadable owner references, which may be dependents of the named object.
     fn possible_dependents(&self) -> impl Iterator<Item = (&Bytes, ObjectDecision<'_>)> {
-        let has_dependents = matches!(&self.goal, UndoTarget::Named(named) if named.has_dependents);
+        let has_dependents = !self.knows_encrypted_dependents
+            && matches!(&self.goal, UndoTarget::Named(named) if named.has_dependents);
         let is_missing = |key| !self.selected.contains(key) && self.current.get(key).is_none();
         let suspects = self
             .earlier
@@ -456,6 +519,14 @@ impl Planner {
             (&entry.key, ObjectDecision::Step(step.advising(ENCRYPTED_ADVICE)))
         })
     }
+}
+
+/// Whether the cluster is complete without this version, because a controller replaces it or has no more use for it.
+pub(super) fn is_dispensable(entry: &Entry) -> Result<bool, CommandError> {
+    Ok(entry.is_regenerated
+        || almadia_kube::internal::is_routine_resource(&entry.resource)
+        || entry.resource == "pods" && entry.is_encrypted()
+        || jobs::has_ttl(entry)?)
 }
 
 /// Returns the step to report if the current version cannot be replaced by the earlier one.

@@ -39,9 +39,10 @@ impl RestoreRound {
         let (mut steps, mut has_writes, mut is_exposed) =
             (SpoolWriter::new(), false, !links.retained.is_empty());
         let mut push = |mut step: UndoStep| {
-            if step.action() == UndoAction::Skip && planner.is_essential(&step.key) {
+            if step.action() == UndoAction::Skip && planner.is_essential(&step.key)? {
                 step.set_action(UndoAction::Fail);
             }
+            step.is_missing = planner.leaves_missing(&step)?;
             has_writes |= step.is_write();
             step.kind = planner
                 .current

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::deletion::{ObjectHistory, ObjectPhase, ObjectWrite};
 use super::helm::{self, HelmRelease};
 use super::inventory::is_container;
-use super::{NamedObject, changes, content};
+use super::{NamedObject, authors, changes, uninstall};
 use crate::history::render::author_text;
 use crate::source::pager::RangePager;
 use crate::source::{HistoryItem, HistoryQuery, HistorySource};
@@ -120,10 +120,18 @@ impl UndoPointFinder<'_> {
             return Ok(Err(EventNotFound(None)));
         };
         let mut history = self.history(&key).await?;
+        if history
+            .writes
+            .iter()
+            .any(|write| write.phase == ObjectPhase::Unreadable)
+            && let Some(found) = uninstall::infer(self, &release, &history.writes).await?
+        {
+            history.mark_uninstalled(found.start);
+        }
         if !history.ends_deleted() {
             return Ok(Err(EventNotFound(None)));
         }
-        history.infer_uninstall();
+
         let found = self.find_in(&NamedObject { key, ..*named }, history).await?;
         Ok(found.map(|point| UndoPoint {
             recent: Vec::new(),
@@ -336,7 +344,7 @@ impl UndoPointFinder<'_> {
         Ok(ObjectHistory { writes, account })
     }
 
-    async fn writes(&self, key: &Bytes) -> Result<Vec<ObjectWrite>, CommandError> {
+    pub(super) async fn writes(&self, key: &Bytes) -> Result<Vec<ObjectWrite>, CommandError> {
         let (mut writes, mut timeline) = (Vec::<ObjectWrite>::new(), None);
         let collect = |item: HistoryItem<'_>| {
             match (item, writes.last_mut()) {
@@ -411,7 +419,7 @@ impl UndoPointFinder<'_> {
             _ if self.request.is_release() => format!(
                 "{object} is installed, or its uninstall is not in {place}: check the name and the namespace; \
                  {other_source}give a point with --to-revision or --to-time. To undo an upgrade, use \
-                 'helm rollback'"
+                 'helm rollback'. If Secrets are encrypted, add --encryption-provider-config"
             ),
             Some(Ok(metadata)) if metadata.is_terminating => format!(
                 "the deletion of {object} began before {place}: {other_source}add --to-revision {} to cancel it \
@@ -452,7 +460,7 @@ fn summarize(revision: &RevisionChanges, change: &KeyChange, timeline: Option<u3
     let was_terminating = before.as_ref().is_some_and(is_marked);
     let metadata = metadata.or(before).unwrap_or_default();
     let is_change =
-        pair.version > 1 && previous.is_none_or(|previous| !content::is_same(&previous.value, &pair.value));
+        pair.version > 1 && previous.is_none_or(|previous| authors::is_edited(&previous.value, &pair.value));
     let event = match phase {
         _ if was_terminating => None,
         ObjectPhase::Terminating | ObjectPhase::Removed => Some("deleted".to_owned()),
