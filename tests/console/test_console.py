@@ -1,6 +1,7 @@
 """Tests the console's URLs, search, charts and commands in Chromium. scripts/console/browser.sh tests the rest."""
 
 import contextlib
+import json
 import shutil
 
 import pytest
@@ -160,3 +161,23 @@ def test_advice_reaches_the_cluster(start_cluster, browse):
     page.check_layout("findings", "[aria-labelledby=findings-title]")
     paste(command, member)
     assert "NOSPACE" not in cli(cluster, "alarm", "list").stdout
+
+
+def test_deletions_are_selected(start_cluster, browse):
+    member = start_cluster(1)[0]
+    pod, secret, role = "/tenant/pods/shop/a", "/tenant/secrets/shop/a", "/tenant/roles/bank/a"
+    for key, fields in (pod, {"ownerReferences": [{"uid": "u"}]}), (secret, {}), (role, {"labels": {"app": "web"}}):
+        member.put(key, json.dumps({"metadata": {"name": "a", "namespace": key.split("/")[3], **fields}}))
+        member.delete(key)
+    page = browse(f"{member.url}/#keys")
+
+    def lists(*keys):
+        wait_for(f"the deletions {keys}", lambda: page.texts("#changes button.row") == list(keys))
+
+    page.element("#changes [data-key=deletions]").click()
+    lists(role, secret)
+    page.element("#deletions [type=checkbox]").click()
+    for name, text, keys in ("namespace", "Shop", [secret, pod]), ("kind", "po", [pod]), ("labels", "app=web", [role]):
+        page.element(f"#deletions [name={name}]").send_keys(f"{text}\n")
+        lists(*keys)
+        page.element(f"#deletions [name={name}]").clear()
