@@ -12,6 +12,7 @@ import pytest
 from lib.client import prefix_range
 from lib.long_history import PODS, SETTINGS, create_settings, write_pods
 from lib.member import ALMADIA, LOOPBACK, Member
+from lib.outcome import retryable
 from lib.probe import repeated
 from lib.process import Process, run
 from tests.fixtures.commands import BackupJob, cli, follow_command
@@ -61,6 +62,24 @@ def test_short_history_is_measured_before_it_is_replayed(source):
     assert sent(source)[0] == 1
 
 
+@pytest.mark.parametrize(("added", "snapshots"), [(300, 0), (1200, 1)])
+def test_history_may_double_while_it_is_measured(source, stack, added, snapshots):
+    member = source[0]
+    write_pods(member, 50, 200_000, 10)
+    member.call("maintenance/hash")
+    command = [ALMADIA, "history", f"--from-revision={member.revision() + 2}", f"--endpoints={member.url}"]
+    write_pods(member, 950, 10, 10)
+    reader = stack.enter_context(Process([*command, "--timeout=60s"], source.root))
+    reader.wait_for("the first step", lambda: sent(source)[1])
+    reader.process.send_signal(signal.SIGSTOP)
+    write_pods(member, added, 10, 10)
+    if sent(source)[1] > 7000:
+        retryable("the measurement had nearly ended")
+    reader.process.send_signal(signal.SIGCONT)
+    reader.wait(0, "p1", timeout=120)
+    assert sent(source)[0] == snapshots
+
+
 def test_changes_during_a_long_plan_take_no_snapshot(source, stack):
     member = source[0]
     write_pods(member, 30, 100_000, 30)
@@ -97,9 +116,7 @@ def test_long_history_without_a_snapshot_is_refused(source):
     member.add_user("root", "root")
     member.add_user("app", "app", permType="READ", **prefix_range(PODS))
     member.call("auth/enable")
-    # etcd 3.5 denies a snapshot with the code Unknown, so the refusal quotes its message.
-    cause = "permission denied" if '"etcdserver":"3.5' in member.page("/version") else "requires the root role"
-    with_variables(source, line, 1, [cause, "ALMADIA_ETCD_REPLAY_MAX"], ALMADIA_USER="app:app")
+    with_variables(source, line, 1, ["requires the root role", "ALMADIA_ETCD_REPLAY_MAX"], ALMADIA_USER="app:app")
     assert sent(source) == (0, 0)
     with_variables(source, f"{line} --from-revision 1500", 0, "p1", ALMADIA_USER="app:app")
     with_variables(source, line, 0, "p1", ALMADIA_USER="app:app", ALMADIA_ETCD_REPLAY_MAX=4000)

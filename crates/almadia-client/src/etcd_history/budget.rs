@@ -5,6 +5,7 @@
 
 use almadia_proto::almadia_v1::ClusterRequest;
 use almadia_proto::almadia_v1::admin_client::AdminClient;
+use almadia_proto::internal::ServerError;
 use prost::Message;
 use tonic::Code;
 
@@ -78,9 +79,12 @@ pub(super) async fn assess(
 impl LongHistory {
     /// The error for a history that cannot be read from a snapshot either.
     pub(super) fn refusal(&self, cause: CommandError) -> CommandError {
-        let cause = match cause.is_refused(Code::PermissionDenied) {
-            true => "it requires the root role".to_owned(),
-            false => cause.to_string(),
+        let cause = match cause {
+            // etcd 3.5 denies a snapshot with the code Unknown.
+            CommandError::Refused { message, .. } if ServerError::PermissionDenied.matches(&message) => {
+                "it requires the root role".to_owned()
+            }
+            cause => cause.to_string(),
         };
         CommandError::failed(format!(
             "replaying the last {} revisions could stall etcd's writes, and no snapshot can be read instead: {cause}. To \
