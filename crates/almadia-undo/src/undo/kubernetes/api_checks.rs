@@ -24,8 +24,8 @@ use crate::undo::request::describe;
 use crate::undo::step::{UndoAction, UndoStep};
 use crate::undo::{apply, current_header, single};
 
-/// Maximum number of kubectl processes. Further reads wait.
-const READS_MAX: usize = 8;
+/// Maximum number of kubectl processes. Further requests wait.
+const REQUESTS_MAX: usize = 8;
 /// Maximum number of attempts at a request. The last response counts.
 const ATTEMPTS_MAX: usize = 3;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
@@ -97,16 +97,25 @@ impl ObjectPlan {
     pub(super) async fn dry_run(&mut self) -> Result<(), CommandError> {
         let Some(api) = &self.api else { return Ok(()) };
         let barred_count = self.planner.barred.len();
-        while let Some(mut step) = self.round.steps.read()? {
-            let is_revert =
-                step.is_write() && self.round.purposes.get(&step.key) == Some(&WritePurpose::Revert);
-            let Some(entry) = self.planner.earlier.get(&step.key).filter(|_| is_revert) else {
+        let (round, earlier) = (&mut self.round, &self.planner.earlier);
+        let check = async |step: Result<UndoStep, CommandError>| {
+            let mut step = step?;
+            let is_revert = step.is_write() && round.purposes.get(&step.key) == Some(&WritePurpose::Revert);
+            let Some(entry) = earlier.get(&step.key).filter(|_| is_revert) else {
+                return Ok::<_, CommandError>(None);
+            };
+            step.value = earlier.scope.layout.decrypt(&step.key, &step.value);
+            Ok(Some((entry, submit(api, entry, &step).await, step)))
+        };
+        let steps = std::iter::from_fn(|| round.steps.read().transpose());
+        let mut responses = stream::iter(steps).map(check).buffer_unordered(REQUESTS_MAX);
+        while let Some(checked) = responses.next().await {
+            let Some((entry, response, step)) = checked? else {
                 continue;
             };
-            step.value = self.planner.earlier.scope.layout.decrypt(&step.key, &step.value);
             // The API server would take a field that the schema lacks for a removed one.
             let is_whole = Export::new(&step.value).is_ok_and(|export| export.omitted.is_empty());
-            match submit(api, entry, &step).await {
+            match response {
                 Ok(_) => {}
                 Err((ApiFailure::Rejected, cause)) if is_whole || !cause.contains("\" is invalid") => {
                     let reason = format!("the API server rejects it: {}", shown(entry, &cause));
@@ -124,6 +133,7 @@ impl ObjectPlan {
                 Err((_, cause)) => return Err(no_verdict(&cause)),
             }
         }
+        drop(responses);
         if self.planner.barred.len() > barred_count {
             self.round = RestoreRound::plan(&mut self.planner, self.revision)?;
         }
@@ -135,10 +145,11 @@ impl ObjectPlan {
     pub(super) async fn read_back(
         &mut self,
         cluster: &Cluster,
-        before: &Inventory,
+        before: fn(&Planner) -> &Inventory,
         reporter: &mut Reporter,
     ) -> Result<bool, CommandError> {
         let Some(api) = &self.api else { return Ok(false) };
+        let before = before(&self.planner).clone();
         let (mut now, mut revision, mut written) = (self.planner.current.clone(), self.revision, Vec::new());
         catch_up(cluster, &mut now, &mut revision).await?;
         let keys = BTreeSet::from_iter(self.planner.selected.iter().chain(self.round.purposes.keys()));
@@ -154,7 +165,7 @@ impl ObjectPlan {
         }
         let mut has_unreadable = false;
         let read = async |(entry, path)| (entry, read(api, entry, path).await);
-        let mut responses = stream::iter(written).map(read).buffer_unordered(READS_MAX);
+        let mut responses = stream::iter(written).map(read).buffer_unordered(REQUESTS_MAX);
         while let Some((entry, response)) = responses.next().await {
             match response {
                 Ok(_) => {}

@@ -48,7 +48,7 @@ impl ObjectPlan {
                 .iter()
                 .all(|key| self.planner.planned.is_intact(key) == self.planner.current.is_intact(key));
         if self
-            .read_back(cluster, &self.planner.planned.clone(), reporter)
+            .read_back(cluster, |planner| &planner.planned, reporter)
             .await?
         {
             self.replan(cluster).await?;
@@ -125,7 +125,7 @@ impl ObjectPlan {
         };
         let outcome = apply::apply(cluster, quota, &mut self.round.steps, expired_leases, &mut report).await;
         let has_rolled_back = self
-            .read_back(cluster, &self.planner.current.clone(), reporter)
+            .read_back(cluster, |planner| &planner.current, reporter)
             .await;
         outcome?;
         Ok(!has_rolled_back? && is_complete)
