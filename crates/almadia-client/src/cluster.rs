@@ -30,7 +30,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::address::check_tls_files;
-use super::dial::{DialError, PendingConnection, innermost};
+use super::dial::{DialError, MemberDial, PendingConnection, innermost};
 use super::error::CommandError;
 use super::error_class::{ErrorClass, classify, is_damaged_member, refused};
 use super::global::{Address, GlobalOptions};
@@ -42,7 +42,7 @@ use super::tls::{Security, told_later};
 #[doc(hidden)]
 pub use self::RetryPolicy as Repeat;
 
-/// Timeout for connecting to a member, and the time after which the next is tried while its handshake is pending.
+/// Time after which the next member is tried while a connection or its handshake is pending.
 const CONNECT_MAX: Duration = Duration::from_millis(1000);
 /// Timeout for setting a password, which queues behind deliberately slow password hashing. etcdctl has no timeout.
 const PASSWORD_MAX: Duration = Duration::from_secs(60);
@@ -264,13 +264,13 @@ impl Cluster {
         };
         let mut back_off = Backoff::new(BACK_OFF_MIN, BACK_OFF_MAX);
         let mut failures = CallFailures::default();
-        let mut pending: Vec<_> = self.addresses.iter().map(|_| None).collect();
+        let mut dials: Vec<_> = self.addresses.iter().map(|_| MemberDial::default()).collect();
         let mut report_at = self.reports_outages.then(|| Instant::now() + OUTAGE_REPORT_DELAY);
         let first = self.last.lock().expect("no panic holds it").0;
         for turn in 0.. {
             let member = (first + turn) % count;
             let failure = match self
-                .connect(member, &mut pending[member], deadline - answer_time)
+                .connect(member, &mut dials[member], deadline - answer_time)
                 .await
             {
                 Err(error) => AttemptFailure::Dial(error),
@@ -432,12 +432,11 @@ impl Cluster {
         }
     }
 
-    /// Returns the cached connection to this member, or a new one. If its handshake is not complete in time, it stays in
-    /// `pending` for the member's next turn, so that a busy member is not mistaken for a failed one.
+    /// Returns the cached connection to this member, or a new one.
     async fn connect(
         &self,
         member: usize,
-        pending: &mut Option<PendingConnection>,
+        dial: &mut MemberDial,
         deadline: Instant,
     ) -> Result<Channel, DialError> {
         {
@@ -449,23 +448,13 @@ impl Cluster {
             }
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        let address = &self.addresses[member];
-        let mut connection = match pending.take().filter(|connection| !connection.is_stale()) {
-            Some(connection) => connection,
-            None => PendingConnection::open(address, left.min(CONNECT_MAX))
-                .await
-                .map_err(DialError::Unreachable)?,
-        };
         let limit = self
             .attempt_max
             .unwrap_or(CONNECT_MAX)
             .min(CONNECT_MAX)
             .min(left / 2);
-        let established = connection.established(address, limit).await;
-        if matches!(established, Err(DialError::Silent)) {
-            *pending = Some(connection);
-        }
-        established
+        dial.connect(&self.addresses[member], left.min(CONNECT_MAX), limit)
+            .await
     }
 
     /// Formats the addresses for an error message.

@@ -15,12 +15,14 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::codegen::http::Uri;
 use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::address::Address;
+use crate::login::{Login, connection_requiring_leader};
 use crate::request_failure::RequestFailure;
 use crate::startup_probe;
 use crate::tls::{self, Dialer, UnixTlsDialer};
@@ -50,9 +52,73 @@ pub(crate) struct PendingConnection {
     handshake: oneshot::Receiver<()>,
 }
 
+/// The unfinished connections of one call to one member. They wait for the member's next turn, so that a busy or distant
+/// member is not mistaken for a failed one.
+#[derive(Default)]
+pub(crate) struct MemberDial {
+    pending: Option<PendingConnection>,
+    /// An attempt that may take several turns.
+    patient: JoinSet<Result<PendingConnection, RequestFailure>>,
+}
+
+impl MemberDial {
+    /// Takes one turn, with a limit for TCP and TLS, and one for the HTTP/2 handshake.
+    pub(crate) async fn connect(
+        &mut self,
+        address: &Address,
+        open_limit: Duration,
+        handshake_limit: Duration,
+    ) -> Result<Channel, DialError> {
+        let mut connection = match self.pending.take().filter(|connection| !connection.is_stale()) {
+            Some(connection) => connection,
+            None => self
+                .open(address, open_limit)
+                .await
+                .map_err(DialError::Unreachable)?,
+        };
+        let established = connection.established(address, handshake_limit).await;
+        if matches!(established, Err(DialError::Silent)) {
+            self.pending = Some(connection);
+        }
+        established
+    }
+
+    /// Each turn also makes a new attempt, because the kernel repeats an unanswered one less and less often.
+    async fn open(
+        &mut self,
+        address: &Address,
+        limit: Duration,
+    ) -> Result<PendingConnection, RequestFailure> {
+        let patient = async {
+            if self.patient.is_empty() {
+                sleep(limit / 2).await;
+                self.patient.spawn(PendingConnection::open_within(
+                    address.clone(),
+                    PROBE_INTERVAL,
+                    limit,
+                ));
+            }
+            self.patient.join_next().await
+        };
+        tokio::select! {
+            biased;
+            Some(Ok(opened)) = patient => opened,
+            opened = PendingConnection::open(address, limit) => opened,
+        }
+    }
+}
+
 impl PendingConnection {
     /// Connects within `limit`.
     pub(crate) async fn open(address: &Address, limit: Duration) -> Result<Self, RequestFailure> {
+        Self::open_within(address.clone(), limit, limit).await
+    }
+
+    async fn open_within(
+        address: Address,
+        limit: Duration,
+        reconnect_limit: Duration,
+    ) -> Result<Self, RequestFailure> {
         let url = match (address.socket_path(), address.is_tls) {
             (None, _) => address.url.clone(),
             (Some(_), true) => format!("https://{}", address.host()),
@@ -64,8 +130,9 @@ impl PendingConnection {
             .keep_alive_timeout(PROBE_ANSWER_MAX);
         let (tx, handshake) = oneshot::channel();
         let connector = MemberConnector {
-            address: address.clone(),
+            address,
             limit,
+            reconnect_limit,
             handshake: Some(tx),
         };
         let channel = endpoint
@@ -80,7 +147,7 @@ impl PendingConnection {
     }
 
     /// Whether a new connection has better chances, because the address may have moved to another machine.
-    pub(crate) fn is_stale(&self) -> bool {
+    fn is_stale(&self) -> bool {
         self.opened_at.elapsed() >= PROBE_INTERVAL
     }
 
@@ -110,7 +177,7 @@ impl PendingConnection {
 }
 
 /// Connects to a member for which no other can stand in, and waits up to `limit` for it to start.
-pub(crate) async fn when_serving(address: &Address, limit: Duration) -> Result<Channel, RequestFailure> {
+pub async fn when_serving(address: &Address, limit: Duration) -> Result<Channel, RequestFailure> {
     let (began, mut waits_for) = (Instant::now(), RequestFailure::no_response());
     let left = || limit.saturating_sub(began.elapsed());
     loop {
@@ -131,6 +198,11 @@ pub(crate) async fn when_serving(address: &Address, limit: Duration) -> Result<C
     }
 }
 
+/// Obtains a token at once. A member without a leader rejects the login instead of delaying it.
+pub async fn log_in(login: &Login, channel: &Channel) -> Result<(), tonic::Status> {
+    connection_requiring_leader(Some(login), channel).await.map(drop)
+}
+
 /// Recovers the cause from an error of [`MemberConnector`] that tonic has wrapped.
 fn connect_failure(error: &(dyn std::error::Error + 'static)) -> RequestFailure {
     let cause = std::iter::successors(Some(error), |&error| error.source()).find_map(|error| {
@@ -143,7 +215,7 @@ fn connect_failure(error: &(dyn std::error::Error + 'static)) -> RequestFailure 
 }
 
 /// Returns the root cause, such as "connection refused" instead of "transport error".
-pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
+pub fn innermost(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(next) = cause.source() {
         cause = next;
@@ -159,6 +231,7 @@ impl<S: AsyncRead + AsyncWrite + Send> ByteStream for S {}
 struct MemberConnector {
     address: Address,
     limit: Duration,
+    reconnect_limit: Duration,
     handshake: Option<oneshot::Sender<()>>,
 }
 
@@ -173,6 +246,7 @@ impl Service<Uri> for MemberConnector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let (address, limit, handshake) = (self.address.clone(), self.limit, self.handshake.take());
+        self.limit = self.reconnect_limit;
         Box::pin(async move {
             let opened = timeout(limit, open_stream(&address, uri, limit)).await;
             let stream = opened.map_err(|_| {
