@@ -1,6 +1,6 @@
 //! Implements `almadia witness check`.
 
-use crate::{WitnessConfig, WitnessCredentials};
+use crate::{SCRATCH_PREFIX, WitnessConfig, WitnessCredentials};
 use almadia_client::error::{CommandError, EXIT_OK};
 use almadia_client::foreground::Foreground;
 use almadia_client::global::Output;
@@ -8,6 +8,9 @@ use almadia_client::output::Report;
 use almadia_data_dir::rng::OsRng;
 use almadia_witness::self_test;
 use serde_json::json;
+use std::time::Duration;
+
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The subcommands of `almadia witness`.
 #[derive(Debug, clap::Subcommand)]
@@ -45,7 +48,11 @@ pub fn run(command: WitnessCommand, output: Output) -> Result<u8, CommandError> 
         store.location(),
         OsRng::open().map_err(CommandError::failed)?.draw(),
     );
-    let tested = Foreground::new()?.block_on(self_test(&*store, nonce));
+    let tested = Foreground::new()?.block_on(async {
+        // The test's requests have no time to connect and log in to a distant store. It reports any error again.
+        let _ = tokio::time::timeout(CONNECT_WAIT_MAX, store.read(&format!("{SCRATCH_PREFIX}connect"))).await;
+        self_test(&*store, nonce).await
+    });
     tested.map_err(|error| CommandError::failed(format!("cannot use the witness {location}: {error}")))?;
     let text = format!("{location} passed the test of conditional writes\n");
     Report::new(text, json!({ "location": location, "passed": true })).print(output)?;

@@ -1,13 +1,11 @@
 //! Implements compare-and-swap with transactions on another etcd or Almadia cluster.
 
 use crate::config::WitnessCredentials;
+use crate::etcd_session::EtcdSession;
 use crate::hedge;
 use crate::worker::Backend;
-use almadia_client::cluster::{Cluster, RetryPolicy, request};
-use almadia_client::error::CommandError;
-use almadia_client::global::{GlobalOptions, address};
-use almadia_client::login::{Login, LoginArguments};
-use almadia_client::tls::{Security, TlsArguments};
+use almadia_client::cluster::{RetryPolicy, request};
+use almadia_client::error_class::without_origin;
 use almadia_command::ClusterId;
 use almadia_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use almadia_proto::etcdserverpb::kv_client::KvClient;
@@ -16,17 +14,16 @@ use almadia_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use almadia_proto::internal::ServerError;
-use almadia_proto::password::password_in;
 use almadia_witness::StoredValue;
 use bytes::Bytes;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
+use tonic::Status;
 
-/// Timeout per endpoint. It is shorter than the caller's, so that the cause is reported and the connection replaced.
-const ENDPOINT_TIMEOUT: Duration = Duration::from_millis(2300);
+/// A write without a more recent read makes one first, to find a working endpoint.
+const READ_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// The advice of the client commands, and its equivalent for a witness.
 const ADVICE: [(&str, &str); 5] = [
@@ -41,14 +38,31 @@ const ADVICE: [(&str, &str); 5] = [
 ];
 
 pub(crate) struct EtcdBackend {
-    endpoints: Vec<String>,
     prefix: String,
     location: String,
-    credentials: WitnessCredentials,
-    /// One client per endpoint. They share a login, which they renew when it has expired.
-    clients: watch::Sender<Arc<[Cluster]>>,
-    /// The endpoint that served the latest read, and receives the writes.
-    preferred: AtomicUsize,
+    session: EtcdSession,
+    /// The endpoint that the next read asks first. It advances unless a read succeeds, so logins go to each in turn.
+    first_endpoint: AtomicUsize,
+    last_read: watch::Sender<Option<ServedRead>>,
+}
+
+#[derive(Clone, Copy)]
+struct ServedRead {
+    endpoint: usize,
+    cluster: ClusterId,
+    at: Instant,
+}
+
+impl ServedRead {
+    /// The key of a record begins with the ID of the cluster that it arbitrates for.
+    fn check_independent(self, key: &str) -> Result<Self, String> {
+        match key.starts_with(&format!("{}/", self.cluster)) {
+            true => {
+                Err("it is this cluster itself; a witness must be independent of both members".to_owned())
+            }
+            false => Ok(self),
+        }
+    }
 }
 
 impl EtcdBackend {
@@ -58,12 +72,11 @@ impl EtcdBackend {
         credentials: WitnessCredentials,
     ) -> Result<Self, String> {
         Ok(Self {
-            clients: watch::Sender::new(clients(&endpoints, &credentials).map_err(CommandError::into_cause)?),
             location: format!("etcd://{}/{prefix}", endpoints.join(",")),
-            preferred: AtomicUsize::new(0),
-            endpoints,
+            session: EtcdSession::new(endpoints, credentials)?,
+            first_endpoint: AtomicUsize::new(0),
+            last_read: watch::Sender::new(None),
             prefix,
-            credentials,
         })
     }
 
@@ -71,8 +84,43 @@ impl EtcdBackend {
         format!("{}/{key}", self.prefix).into()
     }
 
+    async fn get(&self, key: &str) -> Result<(ServedRead, Option<StoredValue>), String> {
+        let range = &RangeRequest {
+            key: self.full_key(key),
+            serializable: false,
+            ..RangeRequest::default()
+        };
+        let send = |connection| async move { KvClient::new(connection).range(request(range.clone())).await };
+        let count = self.session.endpoint_count();
+        let ask = |endpoint| self.session.call(endpoint, RetryPolicy::Freely, send);
+        let served = hedge::first_response(
+            self.first_endpoint.fetch_add(1, Ordering::Relaxed) % count,
+            count,
+            ask,
+        )
+        .await;
+        let (endpoint, mut response) = served.map_err(|status| self.describe(&status))?;
+        let served = ServedRead {
+            endpoint,
+            cluster: ClusterId(response.header.unwrap_or_default().cluster_id),
+            at: Instant::now(),
+        };
+        self.first_endpoint.store(endpoint, Ordering::Relaxed);
+        self.last_read.send_replace(Some(served));
+        let value = response
+            .kvs
+            .pop()
+            .map(|pair| StoredValue::new(pair.value, pair.mod_revision.to_string()));
+        Ok((served.check_independent(key)?, value))
+    }
+
     /// Returns whether the condition held.
-    async fn commit(&self, condition: Option<Compare>, operation: Request) -> Result<bool, String> {
+    async fn commit(
+        &self,
+        key: &str,
+        condition: Option<Compare>,
+        operation: Request,
+    ) -> Result<bool, String> {
         let txn = &TxnRequest {
             compare: Vec::from_iter(condition),
             success: vec![RequestOp {
@@ -81,27 +129,23 @@ impl EtcdBackend {
             failure: Vec::new(),
         };
         let send = |connection| async move { KvClient::new(connection).txn(request(txn.clone())).await };
-        let clients = self.clients.borrow().clone();
-        let client = &clients[self.preferred.load(Ordering::Relaxed)];
-        let response = client.call(RetryPolicy::OnlyIfNotCarriedOut, send).await;
-        Ok(response
-            .map_err(|error| self.handle_failure(error))?
-            .get_ref()
-            .succeeded)
+        let recent = self
+            .last_read
+            .borrow()
+            .filter(|read| read.at.elapsed() < READ_AGE_MAX);
+        let served = match recent {
+            Some(read) => read.check_independent(key)?,
+            None => self.get(key).await?.0,
+        };
+        let response = self
+            .session
+            .call(served.endpoint, RetryPolicy::OnlyIfNotCarriedOut, send)
+            .await;
+        Ok(response.map_err(|status| self.describe(&status))?.succeeded)
     }
 
-    /// Returns the cause, and reloads the password and the certificates if they may have been rotated.
-    fn handle_failure(&self, error: CommandError) -> String {
-        if matches!(
-            error,
-            CommandError::Refused { .. } | CommandError::Unreachable { .. }
-        ) {
-            match clients(&self.endpoints, &self.credentials) {
-                Ok(clients) => drop(self.clients.send_replace(clients)),
-                Err(unreadable) => return unreadable.into_cause(),
-            }
-        }
-        match error.into_cause() {
+    fn describe(&self, status: &Status) -> String {
+        match without_origin(status.message()).to_owned() {
             cause if ServerError::PermissionDenied.matches(&cause) => {
                 format!(
                     "{cause}; the user of --witness-user or --witness-cert needs readwrite on the prefix {}/",
@@ -121,31 +165,7 @@ impl Backend for EtcdBackend {
     }
 
     async fn read(&self, key: &str) -> Result<Option<StoredValue>, String> {
-        let range = &RangeRequest {
-            key: self.full_key(key),
-            serializable: false,
-            ..RangeRequest::default()
-        };
-        let send = |connection| async move { KvClient::new(connection).range(request(range.clone())).await };
-        let clients = self.clients.borrow().clone();
-        let ask = |endpoint: usize| clients[endpoint].call(RetryPolicy::Freely, send);
-        let served = hedge::first_response(self.preferred.load(Ordering::Relaxed), clients.len(), ask).await;
-        let (endpoint, response) = served.map_err(|error| self.handle_failure(error))?;
-        self.preferred.store(endpoint, Ordering::Relaxed);
-        let mut response = response.into_inner();
-        // The key of a record begins with the ID of the cluster that it arbitrates for.
-        if key.starts_with(&format!(
-            "{}/",
-            ClusterId(response.header.unwrap_or_default().cluster_id)
-        )) {
-            return Err(
-                "it is this cluster itself; a witness must be independent of both members".to_owned(),
-            );
-        }
-        Ok(response
-            .kvs
-            .pop()
-            .map(|pair| StoredValue::new(pair.value, pair.mod_revision.to_string())))
+        Ok(self.get(key).await?.1)
     }
 
     async fn write(&self, key: &str, value: Bytes, expected: Option<String>) -> Result<bool, String> {
@@ -153,8 +173,7 @@ impl Backend for EtcdBackend {
             Some(version) => version
                 .parse()
                 .map_err(|_| "the expected version is not a revision")?,
-            // Only an update follows a read, which selects the endpoint and checks the cluster.
-            None => self.read(key).await.map(|_| 0)?,
+            None => 0,
         };
         let condition = Compare {
             key: self.full_key(key),
@@ -168,7 +187,7 @@ impl Backend for EtcdBackend {
             value,
             ..PutRequest::default()
         };
-        self.commit(Some(condition), Request::RequestPut(put)).await
+        self.commit(key, Some(condition), Request::RequestPut(put)).await
     }
 
     async fn delete(&self, key: &str) -> Result<(), String> {
@@ -176,41 +195,8 @@ impl Backend for EtcdBackend {
             key: self.full_key(key),
             ..DeleteRangeRequest::default()
         };
-        self.commit(None, Request::RequestDeleteRange(delete))
+        self.commit(key, None, Request::RequestDeleteRange(delete))
             .await
             .map(drop)
     }
-}
-
-/// Certificates are validated only when connecting, so that an expired one does not stop a member from starting.
-fn clients(endpoints: &[String], credentials: &WitnessCredentials) -> Result<Arc<[Cluster]>, CommandError> {
-    let readable = |flag, path: &Option<PathBuf>| read_file(flag, path.as_ref()).map(|_| path.clone());
-    let tls = TlsArguments {
-        cacert: readable("--witness-cacert", &credentials.witness_cacert)?,
-        cert: readable("--witness-cert", &credentials.witness_cert)?,
-        key: readable("--witness-key", &credentials.witness_key)?,
-        ..TlsArguments::default()
-    };
-    let flag = "--witness-password-file";
-    let content = read_file(flag, credentials.witness_password_file.as_ref())?;
-    let password = content
-        .map(|content| password_in(&content).map(str::to_owned))
-        .transpose();
-    let login = Login::new(&LoginArguments {
-        user: credentials.witness_user.clone(),
-        password: password.map_err(|reason| CommandError::usage(format!("{flag}: {reason}")))?,
-    })?;
-    let security = Security::ignoring_environment(&tls);
-    let cluster =
-        Cluster::new(&GlobalOptions::of(endpoints.to_vec(), ENDPOINT_TIMEOUT, tls))?.with_login(login);
-    endpoints
-        .iter()
-        .map(|endpoint| Ok(cluster.at(vec![address(endpoint, &security)?])))
-        .collect()
-}
-
-/// The error omits the path, which may be the secret itself, given by mistake.
-fn read_file(flag: &str, path: Option<&PathBuf>) -> Result<Option<Vec<u8>>, CommandError> {
-    let content = path.map(std::fs::read).transpose();
-    content.map_err(|error| CommandError::usage(format!("cannot read {flag}: {error}")))
 }

@@ -2,20 +2,21 @@
 //!
 //! No request is abandoned for the next, so a frozen endpoint costs little and a distant one still works.
 
-use almadia_client::error::CommandError;
+use almadia_client::error_class::is_refusal;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::time::Duration;
+use tonic::Status;
 
 /// Time after which the next endpoint is asked too.
 const HEDGE_DELAY: Duration = Duration::from_millis(150);
 
 /// Asks `count` endpoints, beginning at `first`. Returns the first response with its endpoint, or else the first error.
-pub(crate) async fn first_response<T, F: Future<Output = Result<T, CommandError>>>(
+pub(crate) async fn first_response<T, F: Future<Output = Result<T, Status>>>(
     first: usize,
     count: usize,
     ask: impl Fn(usize) -> F,
-) -> Result<(usize, T), CommandError> {
+) -> Result<(usize, T), Status> {
     let mut requests = FuturesUnordered::new();
     for (turn, endpoint) in (0..).zip((first..count).chain(0..first)) {
         let request = ask(endpoint);
@@ -27,9 +28,9 @@ pub(crate) async fn first_response<T, F: Future<Output = Result<T, CommandError>
     let mut first_error = None;
     while let Some(outcome) = requests.next().await {
         match outcome {
+            Err(error) if !is_refusal(&error) => first_error = first_error.or(Some(error)),
             // Every endpoint would repeat a refusal.
-            Ok(_) | Err(CommandError::Refused { .. }) => return outcome,
-            Err(error) => first_error = first_error.or(Some(error)),
+            outcome => return outcome,
         }
     }
     Err(first_error.expect("a witness has an endpoint"))
@@ -49,7 +50,7 @@ mod tests {
             ([Some(900), FROZEN, None], 0, (0, 900)),
         ] {
             let ask = |endpoint: usize| async move {
-                let latency_ms = latencies_ms[endpoint].ok_or(CommandError::failed("down"))?;
+                let latency_ms = latencies_ms[endpoint].ok_or(Status::unavailable("down"))?;
                 sleep(Duration::from_millis(latency_ms)).await;
                 Ok(())
             };

@@ -1,21 +1,19 @@
 """Checks what the commands ask of a real etcd, by etcd's own counters. `bench.py beside-etcd` measures the times."""
 
-import contextlib
 import json
 import signal
-import socket
-import threading
 import time
 
 import pytest
 
 from lib.client import prefix_range
 from lib.long_history import PODS, SETTINGS, create_settings, write_pods
-from lib.member import ALMADIA, LOOPBACK, Member
+from lib.member import ALMADIA, Member
 from lib.outcome import retryable
 from lib.probe import repeated
 from lib.process import Process, run
 from tests.fixtures.commands import BackupJob, cli, follow_command
+from tests.fixtures.distant_link import DistantLink
 
 pytestmark = pytest.mark.retry_timeouts
 
@@ -174,23 +172,7 @@ def test_rate_limit_does_not_apply(source):
 
 def slow_link(stack, member):
     """Returns an address at which each connection reaches the member at 1 MB/s."""
-    listener = stack.enter_context(socket.create_server((LOOPBACK, 0)))
-
-    def copy(source, target):
-        with contextlib.suppress(OSError), source, target:
-            while data := source.recv(1 << 16):
-                target.sendall(data)
-                time.sleep(len(data) / 1e6)
-            target.shutdown(socket.SHUT_RDWR)
-
-    def accept():
-        with contextlib.suppress(OSError):
-            while ends := (listener.accept()[0], socket.create_connection((LOOPBACK, member.url.rpartition(":")[2]))):
-                for pair in ends, ends[::-1]:
-                    threading.Thread(target=copy, args=pair, daemon=True).start()
-
-    threading.Thread(target=accept, daemon=True).start()
-    return f"{LOOPBACK}:{listener.getsockname()[1]}"
+    return stack.enter_context(DistantLink(member.url, bytes_per_second=1e6)).address
 
 
 @pytest.mark.parametrize("harm", ["defragmentation", "quota", None])

@@ -49,7 +49,7 @@ const TOOLS: &[Row] = &[
     ("archive", "command disk store net proto snapshot client"),
     ("undo", "store proto snapshot client kube archive"),
     ("backup", "command disk metrics pacing wal store identity data-dir proto snapshot client archive undo"),
-    ("witness-stores", "command witness data-dir net proto client archive"),
+    ("witness-stores", "command pacing witness data-dir net proto client archive"),
     ("testbed", "proto client"),
     ("cli", "client undo testbed"),
     ("bench", "net proto client testbed"),
