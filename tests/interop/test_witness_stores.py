@@ -1,6 +1,6 @@
 """Tests both kinds of witness against real stores, with TLS and with users that are limited to their prefix.
 
-Usage: scripts/interop/witness-stores.py [etcd] [seaweedfs] [unconditional] [own-cluster]
+Usage: scripts/interop/witness-stores.py [etcd] [distant] [seaweedfs] [unconditional] [quirk] [own-cluster]
 Needs ALMADIA_ETCD_BIN and ALMADIA_ETCDCTL_BIN, and installs SeaweedFS from conda-forge.
 """
 
@@ -11,9 +11,9 @@ import http.server
 import json
 import os
 import threading
+import time
 import urllib.request
 from collections.abc import Mapping
-from typing import ClassVar
 
 import pytest
 
@@ -21,6 +21,7 @@ from lib.cluster import Certificates, Cluster, MemberSpec
 from lib.member import ALMADIA, LOOPBACK, free_port
 from lib.outcome import fail, retryable, wait_for
 from lib.process import Process, run
+from tests.fixtures.distant_link import DistantLink
 from tests.programs.seaweedfs import weed_command
 
 pytestmark = pytest.mark.retry_timeouts
@@ -28,6 +29,10 @@ pytestmark = pytest.mark.retry_timeouts
 # Every password contains it, and no output may.
 SECRET = "hunter2"
 TIMEOUTS = ("no response within", "timed out", "no leader", "leader changed")
+LOGINS = (
+    'grpc_server_handled_total{grpc_code="OK",grpc_method="Authenticate",grpc_service="etcdserverpb.Auth",'
+    'grpc_type="unary"}'
+)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -149,6 +154,30 @@ def test_etcd(etcd, start_cluster, tmp_path):
         take_over(pair)
 
 
+def test_distant(etcd, start_cluster, stack, tmp_path):
+    """The store has TLS and a password, and two endpoints that are 1 s away."""
+    store = start_cluster(1, tls="server", binary=etcd, flags=["--bcrypt-cost=4"])
+    for line in f"user add root:{SECRET}", "auth enable":
+        etcdctl(store, line)
+    links = [stack.enter_context(DistantLink(store[0].url, 1)) for _ in range(2)]
+    login = f"--user=root:{SECRET}", *store.client_flags
+    run(ALMADIA, "put", "a", "b", f"--endpoints=https://{links[0].address}", "--timeout=30s", *login)
+    (tmp_path / "password").write_text(SECRET)
+    witness = Witness(f"etcd://{links[0].address},{links[1].address}/site", {}).with_env(
+        ALMADIA_WITNESS_CACERT=str(store.certificates.ca),
+        ALMADIA_WITNESS_USER="root",
+        ALMADIA_WITNESS_PASSWORD_FILE=str(tmp_path / "password"),
+    )
+    with witness.pair() as pair:
+        witness.check("self-test", 0, "passed")
+        wait_for_state(pair, "protected")
+        opened = [link.connections for link in links]
+        time.sleep(11)
+        assert [link.connections for link in links] == opened
+        assert store[0].metric(LOGINS) == 4
+        take_over(pair)
+
+
 def s3_witness(endpoint):
     env = {"AWS_ENDPOINT_URL": endpoint, "AWS_ACCESS_KEY_ID": "site", "AWS_SECRET_ACCESS_KEY": SECRET}
     return Witness("s3://witnesses/site", env)
@@ -184,24 +213,53 @@ def test_seaweedfs(tmp_path):
             take_over(pair)
 
 
-class UnconditionalStore(http.server.BaseHTTPRequestHandler):
-    """Serves objects like a store that predates conditional writes, and ignores their headers."""
+class QuirkyStore(http.server.BaseHTTPRequestHandler):
+    """Serves the bucket `witnesses` with atomic conditional writes, except for its server's quirk."""
 
-    objects: ClassVar[dict[str, bytes]] = {}
+    protocol_version = "HTTP/1.1"
 
     def do_PUT(self):
-        self.objects[self.path] = self.rfile.read(int(self.headers["Content-Length"]))
-        self.respond(200, b"")
+        store, body = self.server, self.rfile.read(int(self.headers["Content-Length"]))
+        with store.lock:
+            if store.quirk == "paced" and time.monotonic() < store.written_at.get(self.path, 0) + 1:
+                self.refuse(429, "TooManyRequests")
+            elif not self.holds_condition():
+                self.refuse(412, "PreconditionFailed")
+                self.close_connection = store.quirk == "closing"
+            else:
+                store.objects[self.path], store.written_at[self.path] = body, time.monotonic()
+                self.close_connection = store.quirk == "mute"
+                if not self.close_connection:
+                    self.respond(200, b"")
+        # The client meanwhile sends its next request.
+        time.sleep(0.2 if self.close_connection else 0)
+
+    def holds_condition(self):
+        quirk, given = self.server.quirk, self.headers["If-Match"]
+        if given is None or quirk == "unconditional":
+            return self.path not in self.server.objects or quirk == "unconditional"
+        if quirk == "unquoted-ignored":
+            return '"' not in given
+        return given == (self.e_tag().strip('"') if quirk == "unquoted" else self.e_tag())
 
     def do_GET(self):
-        if self.path.startswith("/witnesses/"):
-            self.respond(200, self.objects[self.path])
-        else:
-            self.respond(404, b"<Error><Code>NoSuchBucket</Code></Error>")
+        with self.server.lock:
+            if not self.path.startswith("/witnesses/"):
+                self.refuse(404, "NoSuchBucket")
+            elif self.path in self.server.objects:
+                self.respond(200, self.server.objects[self.path])
+            else:
+                self.refuse(404, "NoSuchKey")
+
+    def e_tag(self):
+        return f'"{hashlib.sha256(self.server.objects.get(self.path, b"")).hexdigest()}"'
+
+    def refuse(self, status, code):
+        self.respond(status, f"<Error><Code>{code}</Code></Error>".encode())
 
     def respond(self, status, body):
         self.send_response(status)
-        self.send_header("ETag", f'"{hashlib.sha256(self.objects[self.path]).hexdigest()}"')
+        self.send_header("ETag", self.e_tag())
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -210,16 +268,33 @@ class UnconditionalStore(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def test_unconditional(stack):
-    server = stack.enter_context(http.server.ThreadingHTTPServer((LOOPBACK, 0), UnconditionalStore))
+def start_store(stack, quirk):
+    """Returns a witness in a mock store, and that store's objects."""
+    server = stack.enter_context(http.server.ThreadingHTTPServer((LOOPBACK, 0), QuirkyStore))
+    server.quirk, server.objects, server.written_at, server.lock = quirk, {}, {}, threading.Lock()
+    server.socket.listen(64)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     stack.callback(server.shutdown)
-    witness = s3_witness(f"http://{LOOPBACK}:{server.server_port}")
+    return s3_witness(f"http://{LOOPBACK}:{server.server_port}"), server.objects
+
+
+@pytest.mark.parametrize("quirk", ["closing", "mute", "paced", "unquoted"])
+def test_quirk(stack, quirk):
+    witness, _ = start_store(stack, quirk)
+    with witness.pair() as pair:
+        witness.check(quirk, 0, "passed")
+        wait_for_state(pair, "protected")
+        take_over(pair)
+
+
+def test_unconditional(stack):
+    start_store(stack, "unquoted-ignored")[0].check("ignored without quotes", 1, "ignores one without them")
+    witness, objects = start_store(stack, "unconditional")
     witness.check("ignored conditions", 1, "no atomic conditional writes")
     witness.with_url("witnesses", "deleted").check("bucket deleted before a read", 1, "NoSuchBucket")
     with witness.pair() as pair:
         wait_for_state(pair, "no atomic conditional writes")
-    assert all("/self-test/" in path for path in UnconditionalStore.objects), "the pair has created a record"
+    assert all("/self-test/" in path for path in objects), "the pair has created a record"
 
 
 def test_own_cluster():
