@@ -38,6 +38,7 @@ import small_device
 import versus
 from deletion import deletion
 from disk_usage import disk_usage
+from full_day import full_day
 from kube_deleted import kube_deleted
 from large_archive import large_archive
 from large_snapshot import large_snapshot
@@ -73,7 +74,7 @@ SUITES: dict[str, Callable[[], None]] = {
     "undo": table(
         "Measures continuous backup, restore to a point, history and undo against a real MinIO.",
         lost_disks, restore_points, large_archive, kube_deleted, costs.author_cost, costs.follower_cost,
-        large_snapshot, retained_history,
+        large_snapshot, retained_history, full_day,
     ),
     "beside-etcd": beside_etcd.main,
     "growth": growth.main,

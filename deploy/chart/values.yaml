@@ -64,6 +64,11 @@ logFormat: console
 autoCompactionMode: ""
 # -- `--auto-compaction-retention`, for example `1h` or `1000`
 autoCompactionRetention: ""
+# -- `--initial-retention`: how long deleted Kubernetes objects are kept for undo, for example `72h`; 0 keeps none. If
+# empty, a new cluster keeps them for a day. Once a policy is set, only `almadia retention set` changes it
+initialRetention: ""
+# -- `--initial-retention-prefixes`: the prefixes to retain. If empty, the members look for Kubernetes objects
+initialRetentionPrefixes: []
 # -- `--quota-backend-bytes`: maximum size of the current keys and values; 0 disables the quota
 quotaBackendBytes: 0
 # -- `--max-cluster-version`: set it to the current cluster version before an upgrade to keep a rollback possible; 0

@@ -178,6 +178,15 @@ spec:
             summary: The disk of {{ $labels.instance }} is predicted to be full within 24 hours.
             description: When the disk is nearly full, the member rejects writes that add data. Compact the history, delete keys, or enlarge the volume.
             runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiadiskfillingup
+        - alert: AlmadiaHistoryNotRetained
+          expr: max by (job, namespace) (almadia_unretained_kubernetes_prefixes{job=~".*almadia.*"}) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $labels.job }} does not retain the history of some Kubernetes objects."
+            description: Their deletion can be undone only until the next compaction. Retain them, or decline that, with 'almadia retention set'.
+            runbook_url: https://github.com/almadia/almadia/blob/main/docs/operating/runbooks.md#almadiahistorynotretained
         - alert: AlmadiaQuotaReached
           expr: max by (job, namespace, instance) (almadia_gate_closed{job=~".*almadia.*", reason="quota"}) == 1
           labels:

@@ -96,7 +96,8 @@ def key(kind: str, namespace: str, name: str) -> str:
 
 
 def stored_object(kind: str, body: bytes) -> bytes:
-    version = {"Pod": b"v1", "Secret": b"v1", "Lease": b"coordination.k8s.io/v1"}.get(kind, b"apps/v1")
+    groups = {"Lease": b"coordination.k8s.io/", "ClusterRole": b"rbac.authorization.k8s.io/"}
+    version = groups.get(kind, b"apps/" if kind in ("Deployment", "ReplicaSet") else b"") + b"v1"
     return b"k8s\0" + message((1, message((1, version), (2, kind.encode()))), (2, body))
 
 

@@ -20,8 +20,8 @@ def test_deleted_key(lab):
     a.run(lab["undo:from-archive"].replace("4711", lab.revision))
     lab.check()
 
-    find("prefixes: /app/, /registry/", a.run(lab["undo:retention"]))
+    find("prefixes: /app/, /registry/", a.run(lab["retention:retention"]))
     a.run(f"almadia del /app/config; almadia compact {lab.revision + 1}")
     a.run(f"almadia undo /app/config --to-revision {lab.revision} --yes")
     lab.check()
-    find("nothing is retained", a.run(lab["undo:erase"]))
+    find("nothing is retained", a.run(lab["retention:erase"]))

@@ -18,6 +18,7 @@ pub use crate::progress::ProgressReporter;
 pub use crate::quota_guard::{QuotaGuard, WriteSize};
 pub use crate::range_pager::{RangePager, range_contains};
 pub use crate::request_failure::RequestFailure;
+pub use crate::retention::duration_ms as retention_duration_ms;
 
 /// The name of a login's user, unless a token was given instead.
 pub fn user_name(login: &crate::login::Login) -> Option<&str> {

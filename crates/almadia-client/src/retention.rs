@@ -76,7 +76,9 @@ pub struct RetentionSetArguments {
     yes: bool,
 }
 
-fn duration_ms(text: &str) -> Result<u64, &'static str> {
+/// Parses the duration of a policy.
+#[doc(hidden)]
+pub fn duration_ms(text: &str) -> Result<u64, &'static str> {
     let duration_ms = match text.trim() {
         "0" => Some(0),
         text => super::parse::age_ms(text)
@@ -157,7 +159,7 @@ pub async fn run(command: &RetentionCommand, cluster: &Cluster) -> Result<Report
         RetentionCommand::Set(_) => describe_policy(&status),
         RetentionCommand::Erase { .. } => ERASED.to_owned(),
     };
-    Ok(Report::new(text, to_json(&status)))
+    Ok(Report::new(text + &describe_omissions(&status), to_json(&status)))
 }
 
 async fn execute(command: &RetentionCommand, cluster: &Cluster) -> Result<RetentionStatus, CommandError> {
@@ -250,6 +252,20 @@ fn describe_policy(status: &RetentionStatus) -> String {
     )
 }
 
+fn describe_omissions(status: &RetentionStatus) -> String {
+    let mut text = String::new();
+    if status.is_incomplete {
+        text += "incomplete: another member may have earlier history\n";
+    }
+    if !status.unretained_prefixes.is_empty() {
+        text += &format!(
+            "not retained: the Kubernetes objects under {}\n",
+            describe_prefixes(&status.unretained_prefixes)
+        );
+    }
+    text
+}
+
 fn describe_size(status: &RetentionStatus) -> String {
     match status.limit_bytes {
         0 => format!("size: {}\n", bytes(status.used_bytes)),
@@ -312,6 +328,8 @@ fn to_json(status: &RetentionStatus) -> Value {
         "oldest_time": time(status.oldest_time_ms),
         "used_bytes": status.used_bytes,
         "limit_bytes": status.limit_bytes,
+        "is_incomplete": status.is_incomplete,
+        "unretained_prefixes": list(&status.unretained_prefixes),
     })
 }
 

@@ -448,6 +448,7 @@ impl From<RequestError> for ApiError {
                 MembershipRefusal::NotLearner => Self::NotLearner,
                 MembershipRefusal::LearnerNotReady => Self::LearnerNotReady,
             },
+            RequestError::HistoryNotCopied => Self::Unhealthy,
             RequestError::NoLeader => Self::NoLeader,
             RequestError::TimedOut => Self::TimedOut,
             RequestError::Stopped => Self::Stopped,

@@ -24,6 +24,7 @@ mod metrics;
 pub mod proto;
 pub mod quota_preset;
 mod released;
+mod retention_defaults;
 mod router;
 mod serve;
 mod services;
@@ -63,6 +64,8 @@ pub mod internal {
     pub use crate::backend::api_backend::ApiBackend;
     pub use crate::backend::member_backend::MemberBackend;
     pub use crate::metrics::symptoms::symptom;
+    pub use crate::retention_defaults::{default_retention, kubernetes_policy, unretained_prefixes};
     pub use crate::serve::ServeOptions;
     pub use almadia_proto::internal::{ServerError, failure_cause};
+    pub use almadia_store::internal::{PolicyOrigin, policy_origin};
 }

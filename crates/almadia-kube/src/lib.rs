@@ -1,7 +1,7 @@
 //! Reads and edits Kubernetes objects as the API server stores them.
 //!
 //! A stored value is protobuf, JSON or CBOR, or it is encrypted. No input can cause a panic or unbounded recursion. The
-//! crate does no I/O. Inside a member, only the console uses it.
+//! crate does no I/O. A member never uses it to apply a command.
 
 mod document;
 mod encoding;
@@ -14,6 +14,7 @@ mod metadata;
 mod openshift;
 mod protobuf;
 mod routine;
+mod routine_write;
 mod schema;
 mod selector;
 mod served;
@@ -40,5 +41,6 @@ pub mod internal {
     pub use crate::layout::{aggregated_kinds, openshift_layout, prefixes};
     pub use crate::openshift::OPENSHIFT_PREFIXES;
     pub use crate::routine::{is_controller, is_routine, is_routine_resource};
+    pub use crate::routine_write::is_routine_write;
     pub use crate::selector::{LabelSelector, ObjectSelector, content_managers};
 }

@@ -158,7 +158,7 @@ impl Ownership {
     }
 }
 
-fn number(message: &str, name: &str) -> u32 {
+pub(crate) fn number(message: &str, name: &str) -> u32 {
     let field = schema::fields(message).iter().find(|field| field.name == name);
     field.expect("the metadata of Kubernetes is stable").number
 }

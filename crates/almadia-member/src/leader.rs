@@ -29,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 pub struct LeaderRequest {
     #[prost(
         oneof = "LeaderRequestKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 34, 40, 41, 42, 50, 60"
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 34, 35, 40, 41, 42, 50, 60"
     )]
     pub kind: Option<LeaderRequestKind>,
 }
@@ -73,6 +73,9 @@ pub enum LeaderRequestKind {
     /// Pass a diagnostic query to the recipient's API layer. Older releases send an empty response.
     #[prost(bytes = "bytes", tag = "34")]
     Inspect(Bytes),
+    /// Get the part of the retained history that the recipient has yet to copy. Older releases send an empty response.
+    #[prost(bool, tag = "35")]
+    HistoryGap(bool),
     /// Get the version of the leader's users and roles. Older releases send an empty response.
     #[prost(bool, tag = "40")]
     AuthVersion(bool),
@@ -145,7 +148,7 @@ pub struct LeaseTtl {
 pub struct LeaderResponse {
     #[prost(
         oneof = "LeaderResponseKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 34, 40, 41, 42, 50, 60"
+        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 34, 35, 40, 41, 42, 50, 60"
     )]
     pub kind: Option<LeaderResponseKind>,
 }
@@ -189,6 +192,9 @@ pub enum LeaderResponseKind {
     /// See [`LeaderRequestKind::Inspect`].
     #[prost(bytes = "bytes", tag = "34")]
     Inspection(Bytes),
+    /// See [`LeaderRequestKind::HistoryGap`].
+    #[prost(message, tag = "35")]
+    HistoryGap(HistoryChunkRequest),
     /// See [`LeaderRequestKind::AuthVersion`].
     #[prost(message, tag = "40")]
     AuthVersion(AuthVersion),
@@ -314,6 +320,7 @@ impl LeaderService {
             LeaderRequestKind::StatusQuery(_)
             | LeaderRequestKind::ReadRecords(_)
             | LeaderRequestKind::ReadHistory(_)
+            | LeaderRequestKind::HistoryGap(_)
             | LeaderRequestKind::Inspect(_)
             | LeaderRequestKind::CommandsVersion(_) => return None,
             LeaderRequestKind::Membership(request) => {

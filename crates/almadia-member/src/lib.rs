@@ -72,6 +72,7 @@ pub mod internal {
     pub use crate::overview::inspection::{dial_cause, test_data_files};
     pub use crate::propose::propose;
     pub use crate::request_error::{RequestError, Shortage};
+    pub use crate::retained_history::{is_cluster_new, is_history_incomplete};
     pub use crate::settings::{ExpectedSetting, SettingChange, change_setting};
     pub use almadia_consensus::DialCause;
     pub use almadia_disk::Space;

@@ -14,6 +14,7 @@ use crate::membership::own::OwnMembership;
 use crate::overview::OverviewState;
 use crate::proposer::ProposalQueue;
 use crate::reads::ReadQueue;
+use crate::retained_history::RetentionState;
 use crate::storage::MemberStorage;
 use almadia_command::{ClusterId, LogIndex, MemberId, Term};
 use almadia_consensus::{BackgroundScheduler, ClusterMember, Consensus, FRAME_BYTES_MAX, Lane, Pipe};
@@ -50,6 +51,7 @@ pub(crate) struct Inner {
     pub(crate) quarantine: Quarantine,
     pub(crate) accepted: Arc<service::AcceptedTickets>,
     pub(crate) consensus_runtime: Handle,
+    pub(crate) retention: RetentionState,
     pub(crate) overview: OverviewState,
 }
 

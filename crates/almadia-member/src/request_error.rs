@@ -49,6 +49,10 @@ pub enum RequestError {
     RateLimited { prefix: Bytes, writes_per_second: u64 },
     #[error("permission denied: a membership change requires the role root")]
     PermissionDenied,
+    #[error(
+        "the other voters are still copying this member's retained history; retry later, or stop the member to remove it without that history"
+    )]
+    HistoryNotCopied,
     #[error(transparent)]
     Membership(#[from] MembershipRefusal),
 }

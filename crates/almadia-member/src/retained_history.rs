@@ -2,16 +2,20 @@
 //!
 //! A member has gaps after it has joined, received a snapshot, or found a corrupt file. Maintenance removes old files.
 
+pub(crate) mod removal;
+
 use crate::forward::wire::ask;
 use crate::leader::{LeaderRequestKind, LeaderResponse, LeaderResponseKind};
 use crate::member::{Inner, Member};
 use crate::overview::address_of;
-use almadia_consensus::{BackgroundJob, Lane, PeerAddress, Urgency};
+use crate::start::MemberOptions;
+use almadia_consensus::{BOOTSTRAP_POSITION, BackgroundJob, Lane, PeerAddress, Urgency};
 use almadia_pacing::Backoff;
 use almadia_store::View;
 use almadia_store::disk::{DiskStore, HistoryChunkRequest};
 use std::sync::Weak;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// Polling interval for compactions that have overtaken the files.
@@ -26,6 +30,46 @@ const GAP_RETRY_MAX: Duration = Duration::from_secs(120);
 
 /// Timeout for a connection or a chunk, after which the next peer is tried.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What a member knows about its retained history beyond the files.
+pub(crate) struct RetentionState {
+    is_cluster_new: bool,
+    /// The last gap that could not be closed.
+    failed: watch::Sender<Option<(HistoryChunkRequest, CopyFailure)>>,
+}
+
+/// Why a gap stays open. Among the results of several peers, the greatest counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum CopyFailure {
+    /// The peer does not have the changes.
+    Absent,
+    Interrupted,
+    /// This member cannot store the peer's file.
+    Rejected,
+}
+
+impl RetentionState {
+    pub(crate) fn new(options: &MemberOptions) -> Self {
+        let is_log_new = options
+            .wal
+            .last()
+            .is_none_or(|last| last.index <= BOOTSTRAP_POSITION.0);
+        Self {
+            is_cluster_new: is_log_new && !options.founders.is_empty(),
+            failed: watch::Sender::new(None),
+        }
+    }
+}
+
+/// Whether the cluster began with this start of the member: by a bootstrap, a restore or an import.
+pub fn is_cluster_new(member: &Member) -> bool {
+    member.inner.retention.is_cluster_new
+}
+
+/// Whether a peer may have retained history that this member lacks.
+pub fn is_history_incomplete(member: &Member) -> bool {
+    member.members().len() > 1 && missing_unless(member, CopyFailure::Absent).is_some()
+}
 
 /// Runs until consensus stops.
 pub(crate) async fn run(member: Member) {
@@ -93,6 +137,10 @@ fn missing(member: &Member) -> Option<HistoryChunkRequest> {
     missing.filter(|_| !member.is_fenced())
 }
 
+fn missing_unless(member: &Member, failure: CopyFailure) -> Option<HistoryChunkRequest> {
+    missing(member).filter(|gap| *member.inner.retention.failed.borrow() != Some((*gap, failure)))
+}
+
 async fn close_gaps(member: &Member) -> Option<()> {
     let mut backoff = Backoff::new(GAP_INTERVAL, GAP_RETRY_MAX);
     let (mut unavailable, mut retry_at) = (None, Instant::now());
@@ -105,13 +153,22 @@ async fn close_gaps(member: &Member) -> Option<()> {
             _ => {}
         }
         unavailable = missing(member);
+        let mut failure = CopyFailure::Absent;
         for peer in member
             .consensus()
             .members()
             .iter()
             .filter(|peer| peer.id != member.id())
         {
-            copy_from(member, address_of(peer)).await;
+            let own = copy_from(member, address_of(peer)).await;
+            failure = failure.max(own.unwrap_or(CopyFailure::Interrupted));
+        }
+        if failure != CopyFailure::Interrupted {
+            member
+                .inner
+                .retention
+                .failed
+                .send_replace(unavailable.map(|gap| (gap, failure)));
         }
         on_storage(member, Urgency::Low, |files, _| files.abandon_history_copy()).await?;
         retry_at = Instant::now() + backoff.advance();
@@ -119,7 +176,7 @@ async fn close_gaps(member: &Member) -> Option<()> {
 }
 
 /// Copies files, newest first, until none is missing or the peer cannot supply the next one.
-async fn copy_from(member: &Member, peer: PeerAddress) -> Option<()> {
+async fn copy_from(member: &Member, peer: PeerAddress) -> Option<CopyFailure> {
     let mut gap = missing(member)?;
     let network = member.inner.overview.network();
     let mut pipe = timeout(PEER_TIMEOUT, network.dial(peer, Lane::Forward))
@@ -129,8 +186,8 @@ async fn copy_from(member: &Member, peer: PeerAddress) -> Option<()> {
     let mut request = gap;
     for number in 1.. {
         let asked = ask(&mut pipe, number, LeaderRequestKind::ReadHistory(request));
-        let LeaderResponseKind::History(chunk) = timeout(PEER_TIMEOUT, asked).await.ok()?? else {
-            break;
+        let Some(LeaderResponseKind::History(chunk)) = timeout(PEER_TIMEOUT, asked).await.ok()? else {
+            return (number == 1 && !pipe.receive.is_closed()).then_some(CopyFailure::Absent);
         };
         let write =
             move |files: &mut DiskStore, view: &View| files.write_history_chunk(view, &request, &chunk);
@@ -142,11 +199,20 @@ async fn copy_from(member: &Member, peer: PeerAddress) -> Option<()> {
             }
             Err(error) => {
                 tracing::debug!(%error, "failed to copy retained history from a peer");
-                break;
+                return Some(CopyFailure::Rejected);
             }
         }
     }
     None
+}
+
+/// Tells a peer which file this member has yet to copy, if any.
+pub(crate) fn send_gap(member: &Weak<Inner>) -> Option<LeaderResponse> {
+    let inner = member.upgrade()?;
+    let gap = missing_unless(&Member { inner }, CopyFailure::Rejected)?;
+    Some(LeaderResponse {
+        kind: Some(LeaderResponseKind::HistoryGap(gap)),
+    })
 }
 
 /// Handles a peer's request. A diverged member sends nothing.

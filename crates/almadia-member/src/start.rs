@@ -21,6 +21,7 @@ use crate::membership::own::OwnMembership;
 use crate::overview;
 use crate::proposer::{self, ProposalQueue};
 use crate::reads::ReadQueue;
+use crate::retained_history::RetentionState;
 use crate::settings::SettingService;
 use crate::storage::MemberStorage;
 use almadia_command::{ClusterId, MemberId};
@@ -228,7 +229,7 @@ impl Member {
         let (sink, updates) = apply_events::subscribe(&parts.store, parts.drawn);
         let watches = parts.store.watches();
         tokio::spawn(watches.clone().run());
-        let timing = LeaderServiceOptions::of(&parts);
+        let (timing, retention) = (LeaderServiceOptions::of(&parts), RetentionState::new(&parts));
         let runtime = parts.consensus_runtime;
         let (own, wal, keeper) = (parts.own, parts.wal.clone(), parts.keeper.clone());
         let consensus = ConsensusDependencies {
@@ -277,6 +278,7 @@ impl Member {
             quarantine: health.quarantine,
             accepted: Arc::default(),
             consensus_runtime: runtime.clone(),
+            retention,
             overview: overview::OverviewState::new(network, parts.drawn),
         });
         let member = Self { inner };

@@ -77,6 +77,8 @@ pub mod internal {
     pub use crate::auth::may_read_some;
     pub use crate::disk::checkpoint_files::{CheckpointFile, checkpoint_files};
     pub use crate::disk::lost_files::{detach, lost_file};
+    pub use crate::disk::retained::filter::ChangeFilter;
+    pub use crate::retention::{PolicyOrigin, policy_origin};
     pub use crate::watch::grace::advance_watch_clock;
 }
 

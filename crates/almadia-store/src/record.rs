@@ -573,6 +573,12 @@ fn parse(encoded: &[u8]) -> Option<RecordLayout> {
     parse_after_key(encoded, key)
 }
 
+/// Returns the modification revision and the value of an encoded `KeyValue`, without a copy.
+pub(crate) fn revision_and_value(encoded: &[u8]) -> Option<(Revision, &[u8])> {
+    let layout = parse(encoded)?;
+    Some((Revision(layout.mod_revision), encoded.get(layout.value)?))
+}
+
 fn parse_after_key(encoded: &[u8], key: Range<usize>) -> Option<RecordLayout> {
     let mut reader = RecordFieldReader {
         all: encoded,

@@ -23,7 +23,7 @@ pub(crate) struct RetentionTable {
     pub(crate) since_revision: i64,
     #[prost(uint64, tag = "4")]
     pub(crate) since_ms: u64,
-    /// Whether an operator has set the policy.
+    /// Whether a command has set the policy.
     #[prost(bool, tag = "5")]
     pub(crate) is_configured: bool,
 }
@@ -60,6 +60,26 @@ impl View {
             policy.duration_ms = 0;
             policy
         })
+    }
+}
+
+/// How a cluster came to its retention policy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PolicyOrigin {
+    /// The cluster has never had a policy, and retains nothing.
+    Missing,
+    /// The cluster was empty when it reached [`ClusterVersion::RETENTION`].
+    Initial,
+    /// A command has set the policy.
+    Set,
+}
+
+/// Returns the origin of [`View::retention_policy`].
+pub fn policy_origin(view: &View) -> PolicyOrigin {
+    match view.retention.policy {
+        None => PolicyOrigin::Missing,
+        Some(_) if view.retention.is_configured => PolicyOrigin::Set,
+        Some(_) => PolicyOrigin::Initial,
     }
 }
 

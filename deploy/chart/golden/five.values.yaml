@@ -15,3 +15,5 @@ autoCompactionMode: periodic
 autoCompactionRetention: 1h
 quotaBackendBytes: 8589934592
 persistence: { storageClass: "-", size: 20Gi, labels: { tier: store } }
+initialRetention: 72h
+initialRetentionPrefixes: [/registry, /app]

@@ -158,7 +158,7 @@ metadata:
     app.kubernetes.io/version: 0.4.0
     helm.sh/chart: almadia-0.4.0
   annotations:
-    almadia/pod-checksum: sha256-eb05a7bda9f5ede3
+    almadia/pod-checksum: sha256-6d308168ff1d253b
 spec:
   replicas: 5
   serviceName: store-peers
@@ -234,6 +234,8 @@ spec:
             - --log-format=json
             - --auto-compaction-mode=periodic
             - --auto-compaction-retention=1h
+            - --initial-retention=72h
+            - "--initial-retention-prefixes=/registry,/app"
             - --quota-backend-bytes=8589934592
           env:
             - name: POD_NAME

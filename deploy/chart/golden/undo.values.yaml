@@ -12,3 +12,4 @@ maxClusterVersion: 3
 quotas:
   - { preset: kubernetes }
   - { prefix: /tenants/a/, bytes: 1GiB, keys: 1000000, priority: low, writesPerSecond: 50 }
+initialRetention: 0

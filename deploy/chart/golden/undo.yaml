@@ -302,7 +302,7 @@ metadata:
     app.kubernetes.io/version: 0.4.0
     helm.sh/chart: almadia-0.4.0
   annotations:
-    almadia/pod-checksum: sha256-4671e11147fbd53c
+    almadia/pod-checksum: sha256-20f67a3700c6f93c
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -432,6 +432,7 @@ spec:
             - --listen-metrics-urls=http://[::]:2381
             - --log-level=info
             - --log-format=console
+            - --initial-retention=0
             - --max-cluster-version=3
           env:
             - name: POD_NAME

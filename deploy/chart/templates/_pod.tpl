@@ -38,6 +38,12 @@
 - --auto-compaction-mode={{ .Values.autoCompactionMode }}
 - --auto-compaction-retention={{ include "almadia.compactionRetention" . }}
 {{- end }}
+{{- if or .Values.initialRetention (eq (toString .Values.initialRetention) "0") }}
+- --initial-retention={{ .Values.initialRetention }}
+{{- end }}
+{{- with .Values.initialRetentionPrefixes }}
+- {{ printf "--initial-retention-prefixes=%s" (join "," .) | quote }}
+{{- end }}
 {{- with .Values.quotaBackendBytes }}
 - --quota-backend-bytes={{ int64 . }}
 {{- end }}

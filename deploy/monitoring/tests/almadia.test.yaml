@@ -610,3 +610,14 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="AlmadiaWitnessWaiting", alertstate="firing", instance="b", job="almadia", severity="critical"}', value: 1 }
       - { expr: 'ALERTS{alertname="AlmadiaWitnessDegraded", alertstate="firing"}', eval_time: 12m, exp_samples: [] }
+  - name: Kubernetes objects are not retained until an operator decides
+    interval: 1m
+    input_series:
+      - series: almadia_unretained_kubernetes_prefixes{job="almadia", instance="a"}
+        values: "1x20 0x20"
+    promql_expr_test:
+      - expr: ALERTS{alertname="AlmadiaHistoryNotRetained", alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="AlmadiaHistoryNotRetained", alertstate="firing", job="almadia", severity="warning"}', value: 1 }
+      - { expr: 'ALERTS{alertname="AlmadiaHistoryNotRetained", alertstate="firing"}', eval_time: 22m, exp_samples: [] }

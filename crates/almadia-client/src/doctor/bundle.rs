@@ -122,6 +122,9 @@ fn remove_key_names(facts: &mut ClusterFacts) {
     if let Some(policy) = facts.retention.as_mut().and_then(|status| status.policy.as_mut()) {
         (policy.prefixes, policy.exclude_prefixes) = Default::default();
     }
+    if let Some(status) = &mut facts.retention {
+        status.unretained_prefixes.fill("(hidden)".into());
+    }
     almadia_diagnosis::internal::hide_prefixes(&mut facts.members);
     for member in &mut facts.members {
         if let Some(activity) = &mut member.activity {

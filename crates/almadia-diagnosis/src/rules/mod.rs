@@ -8,6 +8,7 @@ mod limits;
 mod members;
 mod network;
 mod quorum;
+mod retention;
 mod storage;
 mod symptoms;
 mod witness;
@@ -74,6 +75,8 @@ pub(crate) const RULES: &[Rule] = &[
     Rule::Cluster(backups::failing),
     Rule::Several(backups::continuous),
     Rule::Cluster(backups::age),
+    Rule::Cluster(retention::unretained),
+    Rule::Cluster(retention::incomplete),
     Rule::Cluster(backups::undo_reach),
     Rule::Member(symptoms::not_serving),
     Rule::Several(symptoms::recent),

@@ -95,6 +95,10 @@ pub trait ApiBackend: Send + Sync + 'static {
     fn cluster_time_ms(&self) -> Option<u64>;
 
     // Storage.
+    /// See [`almadia_member::internal::is_history_incomplete`].
+    fn is_history_incomplete(&self) -> bool {
+        false
+    }
     fn database_size(&self) -> DatabaseSize;
     fn disk_space(&self) -> (u64, u64);
     fn snapshot_bytes_max(&self) -> Option<u64>;

@@ -6,7 +6,8 @@ use almadia_command::{Entry, LeaseId, LogIndex, MemberId};
 use almadia_member::access::LeaderAuth;
 use almadia_member::backup::{Backup, UnconfirmedSnapshot};
 use almadia_member::internal::{
-    MembershipChange, RequestError, SettingChange, change_membership, change_setting, propose,
+    MembershipChange, RequestError, SettingChange, change_membership, change_setting, is_history_incomplete,
+    propose,
 };
 use almadia_member::log_dump::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
@@ -119,6 +120,10 @@ impl ApiBackend for MemberBackend {
 
     fn cluster_time_ms(&self) -> Option<u64> {
         self.0.now_ms()
+    }
+
+    fn is_history_incomplete(&self) -> bool {
+        is_history_incomplete(&self.0)
     }
 
     fn scheduler(&self) -> BackgroundScheduler {

@@ -77,6 +77,10 @@ impl<B: ApiBackend> GuardedBackend<B> {
         self.unchecked.cluster_time_ms()
     }
 
+    pub(crate) fn is_history_incomplete(&self) -> bool {
+        self.unchecked.is_history_incomplete()
+    }
+
     pub(crate) fn database_size(&self) -> DatabaseSize {
         self.unchecked.database_size()
     }

@@ -18,8 +18,8 @@ const OBJECT_FIELD: u32 = 2;
 
 pub(crate) struct Envelope<'a> {
     encoded: &'a [u8],
-    type_meta: &'a [u8],
-    object: &'a [u8],
+    pub type_meta: &'a [u8],
+    pub object: &'a [u8],
     /// The encoded `ObjectMeta`.
     pub metadata: &'a [u8],
 }

@@ -362,6 +362,7 @@ async fn handle_request(
         LeaderRequestKind::Inspect(query) => overview::handle_query(member, query).await,
         LeaderRequestKind::ReadRecords(wanted) => send_records(member, &wanted),
         LeaderRequestKind::ReadHistory(request) => crate::retained_history::send_chunk(member, request).await,
+        LeaderRequestKind::HistoryGap(_) => crate::retained_history::send_gap(member),
         LeaderRequestKind::CommandsVersion(_) => Some(LeaderResponse {
             kind: Some(LeaderResponseKind::CommandsVersion(COMMANDS_VERSION)),
         }),

@@ -83,7 +83,10 @@ impl Member {
     }
 
     async fn request_removal(&self, author: Bytes, id: MemberId) -> Result<ChangeResult, RequestError> {
-        self.seen(id).await?;
+        let leaving = self.seen(id).await?;
+        if self.change_rules().is_strict {
+            crate::retained_history::removal::check(self, &leaving).await?;
+        }
         if id != self.id() {
             return self.change_by(author, Change::Remove(id.0)).await;
         }

@@ -32,6 +32,7 @@ impl From<RequestError> for MemberChangeError {
     fn from(error: RequestError) -> Self {
         match error {
             RequestError::Membership(refusal) => Self::Refused(refusal),
+            RequestError::HistoryNotCopied => Self::Refused(MembershipRefusal::Unhealthy),
             RequestError::NoLeader => Self::NoLeader,
             RequestError::Stopped => Self::Stopped,
             RequestError::Busy => Self::Busy,

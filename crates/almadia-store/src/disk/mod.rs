@@ -31,7 +31,7 @@ mod open;
 mod repair;
 mod replay;
 mod reserve;
-mod retained;
+pub(crate) mod retained;
 mod rewrite;
 mod segment;
 mod segment_reader;

@@ -94,6 +94,11 @@ impl SegmentWriter {
         self.end + (self.unwritten.len() + self.raw.len()) as u64
     }
 
+    /// The number of the block that the next record goes into.
+    pub(super) fn next_block(&self) -> usize {
+        self.blocks.len() - usize::from(!self.raw.is_empty())
+    }
+
     /// The revision of the last record.
     pub(super) fn last_revision(&self) -> Option<i64> {
         self.last.map(|place| place.0)

@@ -101,6 +101,7 @@ pub(crate) async fn run(
         until_ms: until.and_then(|until| until.time_ms(now_ms)),
         values: arguments.values,
         skipped: Vec::new(),
+        skips_routine: false,
         previous: arguments.values,
     };
     check_order(&query)?;

@@ -74,6 +74,10 @@ impl<'a> ChangeListing<'a> {
             .flat_map(|log| &log.changes)
             .any(|change| change.is_selected)
         {
+            let query = &self.selector.query;
+            self.source
+                .require_complete(query.first_revision, query.since_ms)
+                .await?;
             let reach = self.source.reach(&registry(&self.layout)).await;
             tell_line(&format!(
                 "almadia: no matching {noun} under {}; the {reach}",

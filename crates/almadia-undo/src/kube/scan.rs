@@ -139,6 +139,7 @@ impl ChangeScan<'_> {
         notices: &mut Vec<String>,
     ) -> Result<(), CommandError> {
         let query = HistoryQuery {
+            skips_routine: !self.is_deletions_only && !self.selector.objects.includes_routine,
             skipped: SKIPPED.map(|name| self.layout.directory(name)).into(),
             ..self.selector.query.clone()
         };

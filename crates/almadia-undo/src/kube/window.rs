@@ -59,6 +59,7 @@ pub(super) fn all_values(keys: KeyRange) -> HistoryQuery {
         keys: Some(keys),
         events: false,
         skipped: Vec::new(),
+        skips_routine: false,
         first_revision: 0,
         last_revision: i64::MAX,
         since_ms: None,

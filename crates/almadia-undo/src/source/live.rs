@@ -6,11 +6,13 @@ use almadia_archive::point::{RequestedPoint, format_point, format_time};
 use almadia_client::cluster::{Cluster, MESSAGE_BYTES_MAX, RetryPolicy, request};
 use almadia_client::error::CommandError;
 use almadia_client::error_class::refused;
+use almadia_client::internal::ProgressReporter;
 use almadia_proto::almadia_v1::history_client::HistoryClient;
 use almadia_proto::almadia_v1::{self as pb, ChangesResponse, RevisionAtResponse};
 use almadia_proto::message;
 
 use super::retained::RetainedHistory;
+use super::selection::without;
 use super::{HistoryItem, HistoryPoint, HistoryQuery, HistoryVisitor, PointOrigin, etcd};
 
 /// Looks up the target time, or the current time for a revision. The response has the history's bounds.
@@ -195,11 +197,23 @@ pub(super) async fn changes(
         end_revision: if is_narrow { last } else { 0 },
         values: query.values,
         exclude_prefixes: query.skipped.iter().cloned().map(Into::into).collect(),
+        only_ranges: kept_ranges(query),
+        skip_routine: query.skips_routine,
         previous: query.previous,
         events: query.events,
         retained: oldest < found.oldest_revision,
     });
     stream(cluster, message, visit).await
+}
+
+/// Unlike excluded prefixes, ranges let a member use the index of its retained history.
+fn kept_ranges(query: &HistoryQuery) -> Vec<pb::KeyInterval> {
+    let keys = query
+        .keys
+        .iter()
+        .filter(|keys| !query.skipped.is_empty() && keys.key < keys.end);
+    let ranges = keys.flat_map(|keys| without(keys, &query.skipped));
+    Vec::from_iter(ranges.map(|super::KeyRange { key: start, end }| message!(pb::KeyInterval { start, end })))
 }
 
 /// Passes the results of a `Changes` call to `visit`.
@@ -214,7 +228,20 @@ pub(super) async fn stream(
         async move { client.changes(message).await }
     });
     let mut stream = opened.await?.into_inner();
+    let mut progress = ProgressReporter::new();
     while let Some(response) = stream.message().await.map_err(|status| interrupted(&status))? {
+        // The visitor does not learn of the revisions that the member has searched in vain.
+        if let Some(position) = response
+            .position
+            .filter(|_| response.revisions.is_empty() || message.max_previous_revision > 0)
+        {
+            progress.show(|| {
+                format!(
+                    "searching revision {} of {}",
+                    position.revision, response.current_revision
+                )
+            });
+        }
         if visit_response(&response, visit)?.is_break() {
             break;
         }

@@ -23,6 +23,7 @@ use almadia_archive::location::BackupLocation;
 use almadia_archive::point::{self, PointArguments, RequestedPoint, TimeParseError};
 use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
+use almadia_client::internal::ProgressReporter;
 use almadia_client::key_range::{KeyRange, prefix_range};
 use almadia_client::output::tell_line;
 use almadia_proto::almadia_v1::{JournalEvent, RevisionChanges};
@@ -37,6 +38,9 @@ use retained::RetainedHistory;
 
 /// Maximum number of attempts at work that compactions overtake. The result of the last attempt counts.
 pub(crate) const OVERTAKEN_ATTEMPTS_MAX: u32 = 5;
+
+/// After this many unwanted keys in a row, a listing continues at the next wanted range.
+const UNWANTED_KEYS_MAX: usize = 256;
 
 /// The origin of the history, on the command line.
 #[derive(Debug, clap::Args)]
@@ -89,6 +93,8 @@ pub(crate) struct HistoryQuery {
     pub keys: Option<KeyRange>,
     /// Sorted prefixes inside the range whose changes the source may leave out.
     pub skipped: Vec<String>,
+    /// Whether the source may leave out the writes of owned pods and of the status of Nodes.
+    pub skips_routine: bool,
     pub events: bool,
     /// The first revision. All bounds are inclusive.
     pub first_revision: i64,
@@ -339,13 +345,15 @@ impl<'a> HistorySource<'a> {
         let Some((first, last)) = keys.first().zip(keys.last()) else {
             return Ok(());
         };
-        let range = KeyRange {
+        let span = |first: &[u8], last: &[u8]| KeyRange {
             key: first.to_vec().into(),
-            end: [last, &b"\0"[..]].concat().into(),
+            end: [last, b"\0"].concat().into(),
         };
-        self.state(
+        let parts = Vec::from_iter(keys.iter().map(|key| span(key, key)));
+        self.state_within(
             point,
-            &range,
+            &span(first, last),
+            &parts,
             Some(&|key| keys.binary_search(&key).is_ok()),
             visit,
         )
@@ -361,9 +369,27 @@ impl<'a> HistorySource<'a> {
         is_wanted: Option<KeyFilter<'_>>,
         visit: VersionVisitor<'_>,
     ) -> Result<(), CommandError> {
+        self.state_within(point, range, &[], is_wanted, visit).await
+    }
+
+    /// Like [`Self::state`]. Unless `parts` is empty, those ascending, bounded ranges contain all wanted keys.
+    pub async fn state_within(
+        &self,
+        point: HistoryPoint,
+        range: &KeyRange,
+        parts: &[KeyRange],
+        is_wanted: Option<KeyFilter<'_>>,
+        visit: VersionVisitor<'_>,
+    ) -> Result<(), CommandError> {
+        let (mut progress, mut count) = (ProgressReporter::new(), 0_u64);
+        let visit = &mut |pair: &KeyValue| {
+            count += 1;
+            progress.show(|| format!("read {count} keys of revision {}", point.revision));
+            visit(pair)
+        };
         let cluster = match (self, point.origin) {
             (Self::Live(cluster), PointOrigin::Retained) => {
-                return retained::state(cluster, point, range, is_wanted, visit).await;
+                return retained::state(cluster, point, range, parts, is_wanted, visit).await;
             }
             (Self::Live(cluster), _) => cluster,
             (Self::Backups(series), PointOrigin::Backup(index)) => {
@@ -378,7 +404,7 @@ impl<'a> HistorySource<'a> {
             }
             _ => unreachable!("the source has resolved the point"),
         };
-        let outcome = read_live_state(cluster, point, range, is_wanted, visit).await;
+        let outcome = read_live_state(cluster, point, range, parts, is_wanted, visit).await;
         if outcome.as_ref().is_err_and(pager::is_compacted) {
             // For the error with the nearest restorable point.
             live::resolve(cluster, RequestedPoint::Revision(point.revision)).await?;
@@ -435,6 +461,7 @@ async fn read_live_state(
     cluster: &Cluster,
     HistoryPoint { revision, origin, .. }: HistoryPoint,
     range: &KeyRange,
+    parts: &[KeyRange],
     is_wanted: Option<KeyFilter<'_>>,
     visit: VersionVisitor<'_>,
 ) -> Result<(), CommandError> {
@@ -443,15 +470,33 @@ async fn read_live_state(
         _ => pager.next().await,
     };
     let mut pager = RangePager::new(cluster, range, revision, is_wanted.is_some());
-    let mut last_directory = None;
+    let (mut last_directory, mut unwanted_count) = (None, 0);
     while let Some(pair) = next(&mut pager).await? {
         let Some(is_wanted) = is_wanted else {
             visit(&pair)?;
             continue;
         };
+        unwanted_count = if is_wanted(&pair.key) {
+            0
+        } else {
+            unwanted_count + 1
+        };
+        if unwanted_count > UNWANTED_KEYS_MAX && !parts.is_empty() {
+            let Some(part) = parts.get(parts.partition_point(|part| part.end <= pair.key)) else {
+                break;
+            };
+            if pair.key < part.key {
+                let rest = KeyRange {
+                    key: part.key.clone(),
+                    end: range.end.clone(),
+                };
+                (pager, unwanted_count) = (RangePager::new(cluster, &rest, revision, true), 0);
+            }
+            continue;
+        }
         let slash = pair.key.iter().rposition(|byte| *byte == b'/');
         let directory = pair.key.slice(..slash.map_or(pair.key.len(), |slash| slash + 1));
-        if is_wanted(&pair.key) && last_directory.as_ref() != Some(&directory) {
+        if unwanted_count == 0 && last_directory.as_ref() != Some(&directory) {
             let mut values = RangePager::new(cluster, &prefix_range(&directory), revision, false);
             while let Some(pair) = next(&mut values).await? {
                 visit(&pair)?;

@@ -5,7 +5,7 @@ use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
 
-use super::retained::RetainedHistory;
+use super::retained::{self, RetainedHistory};
 use super::{HistorySource, live};
 
 impl HistorySource<'_> {
@@ -14,13 +14,41 @@ impl HistorySource<'_> {
     pub async fn reach(&self, keys: &KeyRange) -> String {
         let start = match self {
             Self::Live(cluster) => match oldest_restorable(cluster, keys).await {
-                Ok((revision, time_ms)) => describe_start(revision, time_ms),
+                Ok((revision, time_ms)) => match retained::status(cluster).await {
+                    Ok(status) if status.is_incomplete => {
+                        describe_start(revision, time_ms) + " on this member, whose copy is incomplete"
+                    }
+                    _ => describe_start(revision, time_ms),
+                },
                 Err(error) => format!("an unknown point ({error})"),
             },
             Self::Archived(history) => history.describe_start(),
             Self::Backups(series) => series.describe_start(),
         };
         format!("{} reaches back to {start}", self.name())
+    }
+
+    /// Fails if the member lacks history from this revision and time on that another may have. An empty result then
+    /// proves nothing.
+    pub async fn require_complete(
+        &self,
+        first_revision: i64,
+        since_ms: Option<u64>,
+    ) -> Result<(), CommandError> {
+        let Self::Live(cluster) = self else { return Ok(()) };
+        let status = retained::status(cluster).await?;
+        let (revision, time_ms) = match status.retained_revision {
+            0 => (status.oldest_revision, status.oldest_time_ms),
+            revision => (revision, status.retained_time_ms),
+        };
+        if !status.is_incomplete || first_revision > revision || since_ms > Some(time_ms) {
+            return Ok(());
+        }
+        Err(CommandError::failed(format!(
+            "this member's history is incomplete: it reaches back to {}, and another member may have more. Use another \
+             endpoint, or retry when this member has copied the rest",
+            describe_start(revision, time_ms)
+        )))
     }
 
     /// The noun for the source in messages.

@@ -8,13 +8,16 @@ use almadia_client::cluster::Cluster;
 use almadia_client::error::CommandError;
 use almadia_client::key_range::KeyRange;
 use almadia_client::retention::{self, describe_prefixes};
-use almadia_proto::almadia_v1::{ChangesRequest, RetentionPolicy};
+use almadia_proto::almadia_v1::{ChangesRequest, KeyInterval, RetentionPolicy, RetentionStatus};
 use almadia_proto::message;
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 
 use super::{HistoryItem, HistoryPoint, KeyFilter, VersionVisitor, live, read_live_state};
 use crate::installation::openshift;
+
+/// Maximum number of ranges in a request. Beyond it, neighbouring ranges are joined.
+const RANGES_MAX: usize = 2048;
 
 /// The keys and the start of the history that a member has beyond its last compaction.
 pub(super) struct RetainedHistory {
@@ -27,10 +30,7 @@ pub(super) struct RetainedHistory {
 impl RetainedHistory {
     /// Returns `None` if the server retains nothing that the user may read.
     pub async fn of(cluster: &Cluster) -> Result<Option<Self>, CommandError> {
-        let status = match retention::status(cluster).await {
-            Err(error) if error.is_refused(tonic::Code::Unimplemented) => return Ok(None),
-            status => status?,
-        };
+        let status = status(cluster).await?;
         let policy =
             (status.policy).filter(|policy| status.retained_revision > 0 && !policy.prefixes.is_empty());
         Ok(policy.map(|policy| Self {
@@ -98,17 +98,26 @@ impl RetainedHistory {
     }
 }
 
+/// Returns an empty status for a server without retention.
+pub(super) async fn status(cluster: &Cluster) -> Result<RetentionStatus, CommandError> {
+    match retention::status(cluster).await {
+        Err(error) if error.is_refused(tonic::Code::Unimplemented) => Ok(RetentionStatus::default()),
+        status => status,
+    }
+}
+
 /// Passes the versions that were current at `point` to `visit`, possibly twice. Those of excluded keys may be missing.
 pub(super) async fn state(
     cluster: &Cluster,
     point: HistoryPoint,
     range: &KeyRange,
+    parts: &[KeyRange],
     is_wanted: Option<KeyFilter<'_>>,
     visit: VersionVisitor<'_>,
 ) -> Result<(), CommandError> {
     let (history, revision) = (RetainedHistory::at(cluster, point).await?, point.revision);
+    let (oldest, oldest_ms) = live::oldest(cluster, range).await?;
     if !history.covers(range) {
-        let (oldest, oldest_ms) = live::oldest(cluster, range).await?;
         return Err(CommandError::failed(format!(
             "{} is compacted, and only the keys under {} are retained (select keys under one retained prefix, or use \
              --from to read an archive); the nearest restorable point is {}",
@@ -117,7 +126,7 @@ pub(super) async fn state(
             format_point(oldest, oldest_ms)
         )));
     }
-    // Each version is either still current, or the previous one of a change that the second read includes.
+    // Each version has either lasted until the first read, or is the previous one of a change that the second read includes.
     let mut unchanged = |pair: &KeyValue| {
         if pair.mod_revision <= revision {
             visit(pair)
@@ -127,16 +136,24 @@ pub(super) async fn state(
     };
     read_live_state(
         cluster,
-        HistoryPoint::or_newer(0),
+        HistoryPoint::or_newer(oldest),
         range,
+        parts,
         is_wanted,
         &mut unchanged,
     )
     .await?;
+    let is_overtaken = live::oldest(cluster, range).await?.0 > oldest;
+    let joined = parts.chunks(parts.len().div_ceil(RANGES_MAX).max(1)).map(|run| {
+        let (start, end) = (run[0].key.clone(), run[run.len() - 1].end.clone());
+        message!(KeyInterval { start, end })
+    });
     let request = message!(ChangesRequest {
         key: range.key.clone(),
         range_end: range.end.clone(),
         start_revision: revision + 1,
+        end_revision: if is_overtaken { 0 } else { oldest },
+        only_ranges: joined.collect(),
         values: true,
         previous: true,
         retained: true,

@@ -79,6 +79,7 @@ pub(crate) fn query(range: &KeyRange, revisions: RevisionInterval) -> HistoryQue
         keys: Some(range.clone()),
         events: false,
         skipped: Vec::new(),
+        skips_routine: false,
         first_revision: *revisions.start(),
         last_revision: *revisions.end(),
         since_ms: None,

@@ -5,6 +5,7 @@
 use super::auth_token::AuthToken;
 use super::distributed_tracing::TracingConfig;
 use super::log::{LogFormat, LogOutput};
+use super::retention::InitialRetention;
 use super::table::{self, SettingSupport};
 use super::values::{RawSettings, asks_for_nothing};
 use super::{ConfigError, data_dir, discovery, leader_priority, ordinals, read_replica, tls, witness};
@@ -97,6 +98,7 @@ pub struct Settings {
     pub etcd_wal_dir: Option<PathBuf>,
     /// The quotas of `--initial-quota-preset`.
     pub initial_quotas: Option<Vec<Quota>>,
+    pub retention: InitialRetention,
     /// `None` if distributed tracing is disabled.
     pub tracing: Option<TracingConfig>,
     /// The explicit settings, for support bundles.
@@ -146,6 +148,7 @@ impl Settings {
             log_outputs: log_outputs(values),
             fault_injection,
             warnings,
+            retention: InitialRetention::read(values, &server.data_dir)?,
             witness: witness::read(values, &server)?,
             server,
             checked,

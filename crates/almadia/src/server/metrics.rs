@@ -21,6 +21,7 @@ impl Source for ProcessMetrics {
         writer.gauge("almadia_isolated", "Whether fault injection isolates this member from some or all of its peers. 1 if isolated, 0 otherwise.", self.who.cut() != PeerIsolation::None);
         writer.counter("almadia_log_messages_lost_total", "The total number of log messages dropped because the log output was blocked or failed.", super::log::lost());
         writer.gauge_of("almadia_build_info", "A metric with a constant value of 1, labeled with the Almadia version.", &[("version", env!("CARGO_PKG_VERSION"))], true);
+        writer.gauge("almadia_unretained_kubernetes_prefixes", "Number of prefixes whose Kubernetes objects are not retained, although no operator has decided that.", almadia_etcd::internal::unretained_prefixes(&self.member.view()).len());
         write_process(writer);
     }
 }

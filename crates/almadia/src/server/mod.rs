@@ -27,6 +27,7 @@ mod redaction;
 mod reference;
 mod released;
 mod restart_test;
+mod retention;
 mod root_password;
 mod run;
 mod suggestion;

@@ -24,6 +24,8 @@ fn may_be_secret(setting: &Setting, text: &str) -> bool {
     // Nothing validates the value of an ignored setting.
     setting.treatment != SettingSupport::Used
         || setting.name.ends_with("token")
+        // A bundle has no key names.
+        || setting.name == "initial-retention-prefixes"
         || ["group", "distributed-tracing-address", "witness-user"].contains(&setting.name)
         // The credentials or the query of a URL.
         || text.contains(['@', '?', '#'])

@@ -10,6 +10,7 @@ use super::faults::{ProcessFaultInjector, tell_of_cuts};
 use super::host_inspection::HostInspection;
 use super::log;
 use super::metrics::ProcessMetrics;
+use super::retention::InitialRetention;
 use super::root_password::RootPasswordSetting;
 use almadia_etcd::internal::ServeOptions;
 use almadia_etcd::proto::almadia_v1::Quota;
@@ -60,13 +61,13 @@ pub fn run(flags: &Flags) -> ExitCode {
         return complain(&*error, ExitCode::FAILURE);
     }
     let host = HostInspection::new(flags.clone(), settings.server.data_dir, settings.redacted);
-    let (mut edge, initial_quotas) = (settings.edge, settings.initial_quotas);
+    let (mut edge, initial) = (settings.edge, (settings.initial_quotas, settings.retention));
     fit_to_files(&mut edge.limits);
     let distributed_tracing = DistributedTracing::start(settings.tracing);
     edge.sources.0.push(distributed_tracing.metrics.clone());
     let (faults, tracer) = (settings.fault_injection, distributed_tracing.tracer.clone());
     let serve = Box::new(move |starting| {
-        Box::pin(serve(starting, edge, faults, root, initial_quotas, tracer, host))
+        Box::pin(serve(starting, edge, faults, root, initial, tracer, host))
             as Pin<Box<dyn Future<Output = ()>>>
     });
     let ended = almadia_server::run_checked(&settings.checked, serve);
@@ -102,7 +103,7 @@ async fn serve(
     edge: almadia_etcd::Config,
     fault_injection: bool,
     root: Option<RootPasswordSetting>,
-    initial_quotas: Option<Vec<Quota>>,
+    (initial_quotas, retention): (Option<Vec<Quota>>, InitialRetention),
     tracer: Option<Arc<dyn Tracer>>,
     host: HostInspection,
 ) {
@@ -147,6 +148,7 @@ async fn serve(
         if let Some(quotas) = initial_quotas {
             spawn_until_stop(Box::pin(quota_preset::apply_initial(member.clone(), quotas)));
         }
+        spawn_until_stop(Box::pin(retention.run(member.clone())));
         spawn_until_stop(Box::pin(say_when_ready(member.clone(), addresses, others)));
         (member, config)
     };

@@ -19,6 +19,8 @@ const PAGE_MAX: usize = 15;
 /// Longer keys are truncated.
 const KEY_BYTES_MAX: usize = 1024;
 
+const INCOMPLETE: &str = "This member's history is incomplete. Another member may have earlier changes.";
+
 /// Returns the revisions before the parameter `below`; with `deleted=true`, only those that deleted selected keys.
 pub(super) async fn json<B: ApiBackend>(
     shared: &ServiceContext<B>,
@@ -33,6 +35,7 @@ pub(super) async fn json<B: ApiBackend>(
         below: below(query)?.unwrap_or(Revision(i64::MAX)),
         revisions_max: PAGE_MAX,
     };
+    let is_incomplete = shared.backend.is_history_incomplete();
     off_request_path(
         shared,
         caller,
@@ -40,6 +43,9 @@ pub(super) async fn json<B: ApiBackend>(
         RequiredPermission::Root,
         move |view| {
             let (found, below) = search.run(view, summary)?;
+            if is_incomplete && found.is_empty() && below.is_none() {
+                return Ok(json!({ "changes": [], "below": null, "error": { "message": INCOMPLETE } }));
+            }
             let changes = found.into_iter().map(|mut found| {
                 found.first["count"] = found.count.into();
                 found.first["is_cut"] = found.is_cut.into();

@@ -13,7 +13,7 @@ use crate::transport::wire::ProstResponse;
 use almadia_command::{MemberId, Revision};
 use almadia_member::ChangeResult;
 use almadia_member::access::Freshness;
-use almadia_member::internal::MembershipChange;
+use almadia_member::internal::{MembershipChange, RequestError};
 use almadia_store::RequiredPermission;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,10 +140,14 @@ impl<B: ApiBackend> ServiceContext<B> {
         &self,
         caller: &Caller,
         change: MembershipChange,
-    ) -> Result<ChangeResult, ApiError> {
+    ) -> Result<ChangeResult, Status> {
         // Linearizable, because the leader rechecks the user but not the token.
         let root = self.root_permit(caller, Freshness::Linearizable).await?;
-        Ok(request_trace::on_change(self.backend.change_membership(&root, change)).await?)
+        let changed = request_trace::on_change(self.backend.change_membership(&root, change)).await;
+        changed.map_err(|error| match error {
+            RequestError::HistoryNotCopied => Status::failed_precondition(format!("almadia: {error}")),
+            error => ApiError::from(error).into(),
+        })
     }
 
     fn change_header(&self) -> pb::ResponseHeader {

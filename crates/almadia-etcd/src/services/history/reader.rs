@@ -1,6 +1,6 @@
 //! Builds the next response of a History stream from a view and a cursor.
 //!
-//! Reading changes no state and keeps no view, so a response can be discarded and built again later.
+//! Reading does not move the cursor and keeps no view, so a response can be discarded and built again later.
 
 use super::encode::{self, EncodedResponse, RevisionPart};
 use super::selection::{KeySelection, ReadAccess};
@@ -10,8 +10,9 @@ use almadia_command::{Actor, ClusterId, Revision};
 use almadia_proto::almadia_v1::FailureCause;
 use almadia_proto::internal::with_cause;
 use almadia_proto::message;
+use almadia_store::internal::ChangeFilter;
 use almadia_store::watch::Retention;
-use almadia_store::{Change, ChangePage, ChangeQuery, JournalEvent, Position, Provenance, Record, View};
+use almadia_store::{Change, ChangePage, ChangeQuery, JournalEvent, Position, Provenance, View};
 use std::sync::Arc;
 use tonic::Status;
 
@@ -25,6 +26,7 @@ const EVENTS_BYTES_MAX: usize = 16 * 1024;
 pub(super) struct ChangeReader {
     request: pb::ChangesRequest,
     selection: KeySelection,
+    filter: ChangeFilter,
     actor: Option<Actor>,
     cluster: ClusterId,
     /// The last revision of the stream.
@@ -107,6 +109,7 @@ impl ChangeReader {
                 false => Revision(0),
             },
             selection,
+            filter: filter_of(&request),
             actor,
             cluster,
             end: Revision(requested_end.map_or(limit, |end| end.min(limit))),
@@ -161,7 +164,7 @@ impl ChangeReader {
     }
 
     /// Builds the response that follows `cursor`. `view` is the member's current view. May block on disk I/O.
-    pub(super) fn read(&self, view: &View, cursor: &Cursor) -> Result<HistoryBatch, Status> {
+    pub(super) fn read(&mut self, view: &View, cursor: &Cursor) -> Result<HistoryBatch, Status> {
         let access = self.access(view)?;
         let (mut events, last) = self.next_events(view, cursor)?;
         let page = self.next_changes(view, cursor, last, &access)?;
@@ -228,7 +231,7 @@ impl ChangeReader {
     }
 
     fn next_changes(
-        &self,
+        &mut self,
         view: &View,
         cursor: &Cursor,
         last: Revision,
@@ -242,22 +245,20 @@ impl ChangeReader {
         let retained = retention.and_then(|retention| retention.view_with(first));
         let source = retained.as_deref().unwrap_or(view);
         let is_wanted = |key: &[u8]| self.selection.contains(key) && access.may_read(key);
-        let mut page = if first <= source.compacted().min(self.retained_until) {
+        if first <= source.compacted().min(self.retained_until) {
             query.last = last.min(self.retained_until);
-            view.read_retained_changes(&query, is_wanted)
-                .map_err(super::retained_status)?
+            self.filter
+                .read_retained(view, &query, is_wanted)
+                .map_err(super::retained_status)
         } else if request.previous && first <= source.compacted() {
             // The compacted revision has lost its previous versions, and a client would take its keys for new ones.
-            return Err(ApiError::Compacted.into());
+            Err(ApiError::Compacted.into())
         } else {
-            source.read_changes(&query, is_wanted).map_err(ApiError::from)?
-        };
-        if let revision @ 1.. = request.max_previous_revision {
-            let is_old = |previous: &Record| previous.mod_revision().get() <= revision;
-            page.changes
-                .retain(|change| change.previous.as_ref().is_some_and(is_old));
+            Ok(self
+                .filter
+                .read(source, &query, is_wanted)
+                .map_err(ApiError::from)?)
         }
-        Ok(page)
     }
 
     fn other_fields(&self, view: &View, cursor: &Cursor, events: &[JournalEvent]) -> pb::ChangesResponse {
@@ -278,6 +279,21 @@ impl ChangeReader {
             cluster_version: view.cluster_version().0,
         })
     }
+}
+
+fn filter_of(request: &pb::ChangesRequest) -> ChangeFilter {
+    let keys = ChangeQuery::new(
+        request.key.clone(),
+        request.range_end.clone(),
+        Position::default(),
+    );
+    let ranges = (request.only_ranges.iter()).map(|range| range.start.clone()..range.end.clone());
+    let mut filter = ChangeFilter::new(&keys, ranges.collect());
+    filter.previous_max = Some(Revision(request.max_previous_revision)).filter(|max| max.get() > 0);
+    filter.is_skipped = request
+        .skip_routine
+        .then_some(almadia_kube::internal::is_routine_write);
+    filter
 }
 
 /// Groups the changes of a page by revision.

@@ -5,6 +5,7 @@ use crate::backend::ApiBackend;
 use crate::context::{Call, Caller, MethodResponse, ServiceContext};
 use crate::error::ApiError;
 use crate::proto::almadia_v1 as pb;
+use crate::retention_defaults::unretained_prefixes;
 use crate::transport::wire::ProstResponse;
 use almadia_command::{ControlKind, RetentionChange, RetentionPolicy, Revision};
 use almadia_member::access::{AuthorizedView, Freshness};
@@ -135,6 +136,8 @@ fn status<B: ApiBackend>(
         oldest_time_ms: view.earliest_time_ms()?.unwrap_or(0),
         used_bytes: usage.bytes,
         limit_bytes: usage.bytes_max,
+        is_incomplete: shared.backend.is_history_incomplete(),
+        unretained_prefixes: visible(unretained_prefixes(view)),
         now_ms: super::now_ms(shared, view),
     }))
 }

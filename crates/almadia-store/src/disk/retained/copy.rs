@@ -63,6 +63,11 @@ impl View {
             Some((after, ChangeSource::File(file))) if file.start_ms >= expired_before_ms(self, now_ms) => {
                 after
             }
+            Some((after, ChangeSource::Pinned(view)))
+                if view.time_ms() >= expired_before_ms(self, now_ms) =>
+            {
+                after
+            }
             Some(_) => return None,
             None => self.compacted,
         };

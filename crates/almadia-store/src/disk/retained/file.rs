@@ -1,38 +1,34 @@
 //! Writes and reads one file of the retained history.
 //!
 //! The file is a segment whose records are `almadia.v1.KeyChange` messages, as in an archive. A change includes the
-//! previous version, so that no file depends on another. The last block lists the keys, so that most files of a narrow
-//! query need not be read.
+//! previous version, so that no file depends on another. An [index](super::index) follows the changes.
 
 use super::catalog::HistoryFile;
+use super::filter::ChangeFilter;
+use super::index::{self, IndexBuilder, put_bytes, take_bytes};
 use crate::changes::Change;
 use crate::disk::block::{StoredRecord, read_block};
 use crate::disk::error::{Damage, StorageError};
-use crate::disk::fields::{FieldReader, put_varint};
+use crate::disk::fields::FieldReader;
 use crate::disk::segment_reader::{open_whole, read_footer};
 use crate::disk::segment_writer::SegmentWriter;
 use crate::provenance::{self, Provenance};
-use crate::record::{Position, Record};
+use crate::record::{Position, Record, revision_and_value};
 use almadia_command::Revision;
 use almadia_disk::{Disk, DiskError, DiskFile};
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 /// The protobuf tags of the length-delimited fields 1 and 2.
 const FIRST_FIELD: u8 = 0x0a;
 const SECOND_FIELD: u8 = 0x12;
 
-/// A file ends with the revision at which its key list takes this much memory.
-const KEYS_BYTES: usize = 512 << 10;
-
-/// If a single revision makes the list this long, the file gets an empty one, which matches every key.
-const KEYS_BYTES_MAX: usize = 4 * KEYS_BYTES;
-const KEY_OVERHEAD_BYTES: usize = 48;
+/// The revision of the index. Its leaves have the form of changes, which release 0.4.0 ignores as too late.
+const INDEX_REVISION: Revision = Revision(i64::MAX - 1);
 
 pub(super) struct HistoryWriter {
     segment: SegmentWriter,
-    keys: BTreeSet<Box<[u8]>>,
-    keys_bytes: usize,
+    index: IndexBuilder,
     encoded: Vec<u8>,
     provenance: Vec<u8>,
 }
@@ -41,18 +37,16 @@ impl HistoryWriter {
     pub(super) fn new(segment: SegmentWriter) -> Self {
         Self {
             segment,
-            keys: BTreeSet::new(),
-            keys_bytes: 0,
+            index: IndexBuilder::default(),
             encoded: Vec::new(),
             provenance: Vec::new(),
         }
     }
 
     pub(super) fn push(&mut self, change: &Change) -> Result<(), DiskError> {
-        let key = change.record.key();
-        if self.keys_bytes <= KEYS_BYTES_MAX && self.keys.insert(key.into()) {
-            self.keys_bytes += key.len() + KEY_OVERHEAD_BYTES;
-        }
+        let previous = change.previous.as_ref().map(Record::mod_revision);
+        self.index
+            .push(change.record.key(), self.segment.next_block(), previous);
         self.encoded.clear();
         put_field(FIRST_FIELD, change.record.encoded(), &mut self.encoded);
         if let Some(previous) = &change.previous {
@@ -73,17 +67,24 @@ impl HistoryWriter {
     }
 
     pub(super) fn has_many_keys(&self) -> bool {
-        self.keys_bytes >= KEYS_BYTES
+        self.index.is_full()
     }
 
     /// Completes and syncs the file under its temporary name, and returns its length.
-    pub(super) fn finish(mut self, last: Revision) -> Result<u64, DiskError> {
-        self.encoded.clear();
-        for key in self.keys.iter().filter(|_| self.keys_bytes <= KEYS_BYTES_MAX) {
-            put_field(FIRST_FIELD, key, &mut self.encoded);
-        }
+    pub(super) fn finish(mut self) -> Result<u64, DiskError> {
+        let (leaves, root) = self.index.finish();
         self.segment.end_block()?;
-        self.segment.push(&stored((last, u32::MAX), &self.encoded, 0))?;
+        for (leaf, sub) in leaves.iter().zip(0..) {
+            self.encoded.clear();
+            put_field(FIRST_FIELD, &[FIRST_FIELD, 0], &mut self.encoded);
+            put_field(SECOND_FIELD, leaf, &mut self.encoded);
+            self.segment
+                .push(&stored((INDEX_REVISION, sub), &self.encoded, 0))?;
+            self.segment.end_block()?;
+        }
+        // Release 0.4.0 expects a list of the keys. An empty one matches every key.
+        self.segment.push(&stored((INDEX_REVISION, u32::MAX), &[], 0))?;
+        self.segment.push(&stored((Revision(i64::MAX), 0), &root, 0))?;
         Ok(self.segment.complete(0)?.bytes)
     }
 }
@@ -103,14 +104,12 @@ fn stored((main, sub): Position, encoded: &[u8], provenance_len: usize) -> Store
 
 fn put_field(tag: u8, bytes: &[u8], into: &mut Vec<u8>) {
     into.push(tag);
-    put_varint(into, bytes.len() as u64);
-    into.extend_from_slice(bytes);
+    put_bytes(bytes, into);
 }
 
 fn take_field<'a>(tag: u8, fields: &mut FieldReader<'a>) -> Option<&'a [u8]> {
     fields.u8().filter(|found| *found == tag)?;
-    let len = fields.varint()?;
-    fields.take(len.try_into().ok()?)
+    take_bytes(fields)
 }
 
 /// A change whose versions are not decoded yet.
@@ -145,6 +144,14 @@ impl<'a> StoredChange<'a> {
 
     pub(super) fn len_bytes(&self) -> u64 {
         (self.record.len() + self.previous.map_or(0, <[u8]>::len)) as u64
+    }
+
+    /// Returns `None` for a malformed version.
+    pub(super) fn is_accepted_by(&self, filter: &ChangeFilter) -> Option<bool> {
+        let previous = self
+            .previous
+            .map_or(Some(Default::default()), revision_and_value)?;
+        Some(filter.accepts_versions(self.key, previous, revision_and_value(self.record)?.1))
     }
 
     pub(super) fn decode(&self, with_previous: bool) -> Option<Change> {
@@ -187,21 +194,52 @@ impl HistoryReader {
         })
     }
 
-    /// Whether the file may have a change of a key that `is_wanted`.
-    pub(super) fn may_have(&mut self, is_wanted: impl Fn(&[u8]) -> bool) -> Result<bool, StorageError> {
-        self.load(self.change_blocks())?;
-        let list = StoredRecord::take(&mut FieldReader(&self.raw)).filter(|list| list.sub == u32::MAX);
+    /// Returns the blocks that may have selected changes.
+    pub(super) fn select(&mut self, filter: &ChangeFilter) -> Result<VecDeque<usize>, StorageError> {
+        let last = self.last_block();
+        self.load(last)?;
+        let mut fields = FieldReader(&self.raw);
+        let list = StoredRecord::take(&mut fields).filter(|list| list.sub == u32::MAX);
         let mut keys = FieldReader(list.ok_or_else(|| self.malformed())?.encoded);
-        Ok(keys.is_done() || std::iter::from_fn(|| take_field(FIRST_FIELD, &mut keys)).any(is_wanted))
+        let Some(root) = StoredRecord::take(&mut fields).filter(|root| !root.encoded.is_empty()) else {
+            let may_match = keys.is_done()
+                || std::iter::from_fn(|| take_field(FIRST_FIELD, &mut keys)).any(|key| filter.contains(key));
+            return Ok(if may_match {
+                self.all_blocks()
+            } else {
+                VecDeque::new()
+            });
+        };
+        let leaves = index::search_root(root.encoded, filter).ok_or_else(|| self.malformed())?;
+        let mut blocks = Vec::new();
+        for (block, _) in (0..last)
+            .rev()
+            .zip(leaves.iter().rev())
+            .filter(|(_, may_match)| **may_match)
+        {
+            self.load(block)?;
+            StoredChange::take(&mut FieldReader(&self.raw))
+                .and_then(|leaf| index::search_leaf(leaf.previous?, filter, &mut blocks))
+                .ok_or_else(|| self.malformed())?;
+        }
+        blocks.sort_unstable();
+        blocks.dedup();
+        Ok(blocks.into())
     }
 
-    /// Visits the changes from a position on, until `visit` breaks. It returns `None` for a malformed change.
+    pub(super) fn all_blocks(&self) -> VecDeque<usize> {
+        (0..self.last_block()).collect()
+    }
+
+    /// Visits the changes in `blocks` from a position on, and removes the finished blocks, until `visit` breaks. It
+    /// returns `None` for a malformed change.
     pub(super) fn scan(
         &mut self,
+        blocks: &mut VecDeque<usize>,
         from: Position,
         mut visit: impl FnMut(StoredChange<'_>) -> Option<ControlFlow<()>>,
     ) -> Result<(), StorageError> {
-        for block in self.block_of(from)?..self.change_blocks() {
+        while let Some(&block) = blocks.front() {
             self.load(block)?;
             let mut fields = FieldReader(&self.raw);
             while !fields.is_done() {
@@ -212,37 +250,45 @@ impl HistoryReader {
                     return Ok(());
                 }
             }
+            blocks.pop_front();
         }
         Ok(())
     }
 
     /// Checks the checksum of every block.
     pub(super) fn verify(&mut self) -> Result<(), StorageError> {
-        (0..=self.change_blocks()).try_for_each(|block| self.load(block))
+        (0..=self.last_block()).try_for_each(|block| self.load(block))
     }
 
-    /// Finds the last block that starts at or before `position`, or else the first one.
-    fn block_of(&mut self, position: Position) -> Result<usize, StorageError> {
-        let (mut low, mut high) = (0, self.change_blocks());
+    /// Removes the blocks before the last one whose first change `is_early`.
+    pub(super) fn seek(
+        &mut self,
+        blocks: &mut VecDeque<usize>,
+        is_early: impl Fn(&StoredChange<'_>) -> bool,
+    ) -> Result<(), StorageError> {
+        let (mut low, mut high) = (0, blocks.len());
         while low + 1 < high {
             let middle = low.midpoint(high);
-            self.load(middle)?;
+            self.load(blocks[middle])?;
             let first = StoredChange::take(&mut FieldReader(&self.raw)).ok_or_else(|| self.malformed())?;
-            if first.position <= position {
+            if first.position.0 <= self.last && is_early(&first) {
                 low = middle;
             } else {
                 high = middle;
             }
         }
-        Ok(low)
+        blocks.drain(..low);
+        Ok(())
     }
 
-    fn change_blocks(&self) -> usize {
+    fn last_block(&self) -> usize {
         self.offsets.len() - 2
     }
 
     fn load(&mut self, block: usize) -> Result<(), StorageError> {
-        let (start, end) = (self.offsets[block], self.offsets[block + 1]);
+        let Some(&[start, end, ..]) = self.offsets.get(block..) else {
+            return Err(self.malformed());
+        };
         self.stored.resize((end - start) as usize, 0);
         self.file.read_at(start, &mut self.stored)?;
         read_block(&self.stored, &mut self.raw).map_err(|why| Damage::new(&self.name, why).into())

@@ -7,6 +7,8 @@ mod catalog;
 mod copy;
 mod directory;
 mod file;
+pub(crate) mod filter;
+mod index;
 mod read;
 mod scrub;
 mod write;
@@ -17,7 +19,7 @@ pub use read::RetainedUsage;
 
 use crate::bounds::prefix_end;
 use crate::view::View;
-use almadia_command::Revision;
+use almadia_command::{RetentionPolicy, Revision};
 use almadia_disk::Disk;
 use catalog::{FileCatalog, HistoryFile};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -73,12 +75,12 @@ impl HistoryState {
 }
 
 impl View {
-    /// Whether this member retains history. The initial policy costs nothing until the store has a key that it selects.
+    /// Whether this member retains history. The initial prefix costs nothing until the store has a key under it.
     pub fn retains_history(&self) -> bool {
         let (Some(history), Some(policy)) = (&self.retained, self.retention.active()) else {
             return false;
         };
-        self.retention.is_configured
+        self.retention.is_configured && !policy.continues(&RetentionPolicy::initial())
             || self.is_history_overdue()
             || history.state().files.newest().is_some()
             || (policy.prefixes.iter()).any(|prefix| self.keys_ever(prefix, &prefix_end(prefix)) > 0)

@@ -3,6 +3,7 @@
 use super::RetainedHistory;
 use super::catalog::HistoryFile;
 use super::file::HistoryReader;
+use super::filter::ChangeFilter;
 use crate::changes::{ChangePage, ChangeQuery, PageContent, SCANNED_BYTES_MAX};
 use crate::disk::error::StorageError;
 use crate::outcome::Refusal;
@@ -11,6 +12,9 @@ use crate::view::View;
 use almadia_command::Revision;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+
+/// Maximum number of files that one page searches, so that a stream makes progress on a slow disk too.
+const PAGE_FILES_MAX: usize = 32;
 
 /// The disk space of a member's retained history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,22 +72,28 @@ impl View {
                     }
                 }
                 ChangeSource::File(file) if file.start_ms <= time_ms => {
-                    let mut found = after;
-                    self.read_file(&file, |reader| {
-                        reader.scan(Position::default(), |change| {
-                            if change.time_ms() > time_ms {
-                                return Some(ControlFlow::Break(()));
-                            }
-                            found = change.position.0;
-                            Some(ControlFlow::Continue(()))
-                        })
-                    })?;
-                    return Ok(Some(found));
+                    return self.blocking(|| self.revision_in(&file, time_ms)).map(Some);
                 }
                 ChangeSource::File(_) => {}
             }
         }
         Ok(None)
+    }
+
+    fn revision_in(&self, file: &HistoryFile, time_ms: u64) -> Result<Revision, Refusal> {
+        let mut found = file.after;
+        self.read_file(file, |reader| {
+            let mut blocks = reader.all_blocks();
+            reader.seek(&mut blocks, |first| (1..=time_ms).contains(&first.time_ms()))?;
+            reader.scan(&mut blocks, Position::default(), |change| {
+                if change.time_ms() > time_ms {
+                    return Some(ControlFlow::Break(()));
+                }
+                found = change.position.0;
+                Some(ControlFlow::Continue(()))
+            })
+        })?;
+        Ok(found)
     }
 
     /// Like [`View::read_changes`], for the compacted revisions and the keys that the policy selects. The page ends at
@@ -96,48 +106,45 @@ impl View {
         query: &ChangeQuery,
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<ChangePage, Refusal> {
-        let policy = self.retention.active().ok_or(Refusal::Compacted)?;
-        let (_, source) = self.retained_source(query.from.0).ok_or(Refusal::Compacted)?;
-        let query = &ChangeQuery {
-            last: query.last.min(self.compacted),
-            ..query.clone()
-        };
-        match source {
-            ChangeSource::Pinned(view) => {
-                view.read_changes(query, |key| policy.selects(key) && is_wanted(key))
-            }
-            ChangeSource::File(file) => {
-                let bounds = query.bounds();
-                self.read_page(&file, query, |key| bounds.contains(key) && is_wanted(key))
-            }
-        }
+        ChangeFilter::new(query, Vec::new()).read_retained(self, query, is_wanted)
     }
 
     fn read_page(
         &self,
         file: &HistoryFile,
         query: &ChangeQuery,
+        filter: &mut ChangeFilter,
+        scanned_bytes: &mut u64,
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<ChangePage, Refusal> {
-        let (mut content, mut scanned_bytes) = (PageContent::new(query), 0);
+        let mut content = PageContent::new(query);
         let mut next = end_of(query.last.min(file.last)).max(query.from);
         self.read_file(file, |reader| {
-            if query.from == end_of(file.after) && !reader.may_have(&is_wanted)? {
-                return Ok(());
-            }
-            reader.scan(query.from, |change| {
-                let has_scanned_enough = scanned_bytes >= SCANNED_BYTES_MAX || change.position >= next;
+            let mut blocks = match filter.unread.take() {
+                Some((other, from, blocks)) if (other, from) == (*file, query.from) => blocks,
+                _ => {
+                    let mut blocks = reader.select(filter)?;
+                    if query.from > end_of(file.after) {
+                        reader.seek(&mut blocks, |first| first.position <= query.from)?;
+                    }
+                    blocks
+                }
+            };
+            reader.scan(&mut blocks, query.from, |change| {
+                let has_scanned_enough = *scanned_bytes >= SCANNED_BYTES_MAX || change.position >= next;
                 let end = content.end_before(change.position);
                 if let Some(end) = end.or(has_scanned_enough.then_some(change.position)) {
                     next = next.min(end);
                     return Some(ControlFlow::Break(()));
                 }
-                scanned_bytes += change.len_bytes();
-                if is_wanted(change.key) {
+                *scanned_bytes += change.len_bytes();
+                if filter.contains(change.key) && is_wanted(change.key) && change.is_accepted_by(filter)? {
                     content.push(change.decode(query.previous)?);
                 }
                 Some(ControlFlow::Continue(()))
-            })
+            })?;
+            filter.unread = Some((*file, next, blocks));
+            Ok(())
         })?;
         Ok(ChangePage {
             changes: content.changes,
@@ -154,7 +161,8 @@ impl View {
         let Some(history) = self.retained.as_ref().filter(|_| file.bytes > 0) else {
             return Ok(());
         };
-        self.blocking(|| read(&mut HistoryReader::open(&*history.disk, file.name(), file)?))
+        HistoryReader::open(&*history.disk, file.name(), file)
+            .and_then(|mut reader| read(&mut reader))
             .map_err(|error| history.note_failure(file, &error))
     }
 
@@ -179,6 +187,67 @@ impl View {
             view.compacted.max(self.retained_since()),
             ChangeSource::Pinned(view.clone()),
         ))
+    }
+}
+
+impl ChangeFilter {
+    /// Like [`View::read_changes`], for the selected changes.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn read(
+        &self,
+        view: &View,
+        query: &ChangeQuery,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<ChangePage, Refusal> {
+        let judged = ChangeQuery {
+            previous: query.previous || self.is_skipped.is_some(),
+            ..query.clone()
+        };
+        let mut page = view.read_changes(&judged, |key| self.contains(key) && is_wanted(key))?;
+        page.changes.retain(|change| self.accepts(change));
+        if !query.previous {
+            page.changes.iter_mut().for_each(|change| change.previous = None);
+        }
+        Ok(page)
+    }
+
+    /// Like [`View::read_retained_changes`], for the selected changes.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn read_retained(
+        &mut self,
+        view: &View,
+        query: &ChangeQuery,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<ChangePage, Refusal> {
+        let policy = view.retention.active().ok_or(Refusal::Compacted)?;
+        let mut query = ChangeQuery {
+            last: query.last.min(view.compacted),
+            ..query.clone()
+        };
+        let mut file = match view.retained_source(query.from.0).ok_or(Refusal::Compacted)?.1 {
+            ChangeSource::Pinned(view) => {
+                return self.read(&view, &query, |key| policy.selects(key) && is_wanted(key));
+            }
+            ChangeSource::File(file) => file,
+        };
+        let (mut file_count, mut scanned_bytes) = (1, 0);
+        view.blocking(|| {
+            loop {
+                let page = view.read_page(&file, &query, self, &mut scanned_bytes, &is_wanted)?;
+                let is_passed =
+                    page.changes.is_empty() && file.last < page.next.0 && page.next.0 <= query.last;
+                match view.retained_source(page.next.0) {
+                    Some((_, ChangeSource::File(next))) if is_passed && file_count < PAGE_FILES_MAX => {
+                        (file, query.from, file_count) = (next, page.next, file_count + 1);
+                    }
+                    _ => return Ok(page),
+                }
+            }
+        })
     }
 }
 

@@ -228,7 +228,7 @@ impl WriteStep<'_> {
         let before = self.history.shared.state().files.covering(open.after);
         let mut content = None;
         if let Some((writer, temporary)) = open.content {
-            (file.bytes, content) = (writer.finish(last)?, Some(temporary));
+            (file.bytes, content) = (writer.finish()?, Some(temporary));
         } else if let Some(empty) = before.filter(|before| before.bytes == 0) {
             (file.after, file.start_ms) = (empty.after, empty.start_ms);
         }

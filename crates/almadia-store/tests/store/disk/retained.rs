@@ -5,7 +5,8 @@ use almadia_command::{
     ClusterVersion, Control, ControlKind, Entry, Kind, LogIndex, RetentionChange, RetentionPolicy, Revision,
 };
 use almadia_disk::{Disk, Failure, Fault, MemDisk, Operation, PowerLossMode};
-use almadia_store::disk::DiskStore;
+use almadia_store::disk::{DiskStore, Options};
+use almadia_store::internal::ChangeFilter;
 use almadia_store::{Change, ChangeQuery, PagingBudget, Refusal, Store, View};
 use almadia_test_support::TestRng;
 use bytes::Bytes;
@@ -28,10 +29,32 @@ impl Replica {
         replica
     }
 
+    /// Has 600 revisions of 300 pods in one file, whose index has several leaves.
+    fn with_large_file() -> Self {
+        let mut replica = Self::with_options(
+            MemDisk::new(),
+            &[],
+            Options {
+                block_bytes: 400,
+                ..Options::default()
+            },
+        );
+        replica.raise(ClusterVersion::RETENTION);
+        let mut rng = TestRng::new(1);
+        (0..600).for_each(|seed| replica.apply(put(&pod(rng.below(300)), &noise(seed, 1000))));
+        replica.round(0);
+        assert_eq!(replica.names().len(), 1);
+        replica
+    }
+
     fn on(disk: MemDisk, log: &[Entry]) -> Self {
+        Self::with_options(disk, log, small())
+    }
+
+    fn with_options(disk: MemDisk, log: &[Entry], options: Options) -> Self {
         let paging = PagingBudget::eager(500);
         let (mut files, mut store) =
-            DiskStore::open_paged(Arc::new(disk.clone()), small(), Some(&paging)).unwrap();
+            DiskStore::open_paged(Arc::new(disk.clone()), options, Some(&paging)).unwrap();
         files.open_retained_history(&mut store).unwrap();
         store.enable_range_tombstones();
         let (saved, unsaved) = log.split_at(files.checkpointed().0.0 as usize);
@@ -107,6 +130,18 @@ impl Replica {
             query.from = page.next;
         }
         Ok(changes)
+    }
+
+    /// Reads the changes after a revision in small pages.
+    fn read_filtered(&self, after: i64, mut filter: ChangeFilter) -> Vec<Change> {
+        let (view, mut query, mut changes) = (self.view(), query("", after), Vec::new());
+        query.bytes_max = 700;
+        while query.from.0 <= view.compacted() {
+            let page = filter.read_retained(&view, &query, |_| true).unwrap();
+            changes.extend(page.changes);
+            query.from = page.next;
+        }
+        changes
     }
 
     /// Compares the changes and times that the replica claims to have.
@@ -194,6 +229,57 @@ fn history_is_complete_through_compactions_and_power_losses() {
                 replica.check();
             }
         }
+    }
+}
+
+fn pod(number: u64) -> String {
+    format!("/registry/pods/{number:03}/{}", "x".repeat(50))
+}
+
+#[test]
+fn index_finds_what_a_scan_finds() {
+    let (replica, mut rng) = (Replica::with_large_file(), TestRng::new(2));
+    let all = replica.read("").unwrap();
+    assert_eq!(all.len(), 600);
+    for round in 0..60 {
+        let after = 1 + rng.below(600) as i64;
+        let ranges = [1, 9, 150].map(|len| {
+            let start = rng.below(300);
+            Bytes::from(pod(start))..Bytes::from(pod(start + len))
+        });
+        let mut filter = ChangeFilter::new(&query("", 0), ranges.to_vec());
+        filter.previous_max = (round % 2 == 0).then_some(Revision(after));
+        let mut expected = all[after as usize - 1..].to_vec();
+        expected.retain(|Change { record, previous, .. }| {
+            ranges
+                .iter()
+                .any(|range| range.contains(&Bytes::copy_from_slice(record.key())))
+                && filter
+                    .previous_max
+                    .is_none_or(|max| previous.iter().any(|it| it.mod_revision() <= max))
+        });
+        assert!(replica.read_filtered(after, filter) == expected, "round {round}");
+    }
+}
+
+#[test]
+fn reads_follow_the_result_and_not_the_file() {
+    let replica = Replica::with_large_file();
+    let every_key = || ChangeFilter::new(&query("", 0), Vec::new());
+    let few_keys = || ChangeFilter::new(&query("", 0), vec![pod(7).into()..pod(12).into()]);
+    let early_state = || {
+        let mut filter = every_key();
+        filter.previous_max = Some(Revision(4));
+        filter
+    };
+    for filter in [&few_keys as &dyn Fn() -> ChangeFilter, &early_state, &every_key] {
+        replica.disk.clear_faults();
+        let count = replica.read_filtered(1, filter()).len() as u64;
+        // Each page has one change. It reads three parts of the frame, its block and the next one.
+        replica
+            .disk
+            .inject(Fault::once(Operation::Read, 10 + 5 * count, Failure::Io));
+        assert!(!replica.read_filtered(1, filter()).is_empty());
     }
 }
 

@@ -1,19 +1,19 @@
 //! Indexes the Kubernetes objects at one revision, and keeps their values in a spool.
 
 use std::cell::{OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use almadia_archive::key_range::contains;
 use almadia_client::error::CommandError;
-use almadia_client::key_range::KeyRange;
-use almadia_kube::{DEFINITIONS, DecodeError, Kind, Metadata, NAMESPACES, ObjectKey, OwnerReference};
+use almadia_client::internal::ProgressReporter;
+use almadia_kube::{DEFINITIONS, DecodeError, Kind, Metadata, NAMESPACES, OwnerReference};
 use almadia_proto::mvccpb::KeyValue;
 use bytes::Bytes;
 use serde_json::Value;
 
 use super::content;
 use super::helm::ReleaseRole;
+pub(super) use super::scope::ObjectScope;
 use crate::installation::Installation;
 use crate::source::{HistoryPoint, HistorySource};
 use crate::undo::spool::{Spool, SpoolWriter};
@@ -28,18 +28,6 @@ const ENDPOINTS_MARKS: [&str; 2] = [
     "endpoints.kubernetes.io/managed-by",
     "endpoints.kubernetes.io/last-change-trigger-time",
 ];
-
-/// The objects that a plan considers: all cluster-scoped objects, and those in the selected namespaces.
-#[derive(Clone)]
-pub(super) struct ObjectScope {
-    pub layout: Installation,
-    /// All keys of the API server, or the part of them that the user may read.
-    pub range: KeyRange,
-    /// The namespaces, or `None` for all.
-    pub namespaces: Option<BTreeSet<String>>,
-    /// Whether the Services of all namespaces are included, to see which addresses are in use.
-    pub has_all_services: bool,
-}
 
 /// One version of an object.
 pub(super) struct Entry {
@@ -71,44 +59,6 @@ pub(super) struct Inventory {
     pub scope: ObjectScope,
     pub entries: BTreeMap<Bytes, Rc<Entry>>,
     values: Rc<RefCell<Spool<Bytes>>>,
-}
-
-impl ObjectScope {
-    /// Whether the user may read all objects, so that a missing one is known not to exist.
-    pub fn is_unrestricted(&self) -> bool {
-        self.range == super::registry(&self.layout)
-    }
-
-    /// The key of an object.
-    pub fn key(&self, resource: &str, namespace: Option<&str>, name: &str) -> Bytes {
-        self.layout.key(ObjectKey::new(resource, namespace, name)).into()
-    }
-
-    fn includes(&self, key: &[u8]) -> bool {
-        let object = self.layout.parse(key).filter(|_| contains(&self.range, key));
-        object.is_some_and(
-            |object| match (object.resource, object.namespace, &self.namespaces) {
-                // Events describe what happened to objects that no longer run, and expire within an hour.
-                ("events", ..) => false,
-                (SERVICES, ..) if self.has_all_services => true,
-                (_, Some(namespace), Some(namespaces)) => namespaces.contains(namespace),
-                _ => true,
-            },
-        )
-    }
-
-    /// Adds the namespaces in which the objects can have dependents. Returns whether the scope has grown.
-    pub fn widen<'a>(&mut self, keys: impl IntoIterator<Item = &'a Bytes>) -> bool {
-        let mut has_grown = false;
-        for object in keys.into_iter().filter_map(|key| self.layout.parse(key)) {
-            let own = (object.resource == NAMESPACES).then_some(object.name);
-            has_grown |= match (object.namespace.or(own), &mut self.namespaces) {
-                (Some(namespace), Some(namespaces)) => namespaces.insert(namespace.to_owned()),
-                (_, namespaces) => namespaces.take().is_some(),
-            };
-        }
-        has_grown
-    }
 }
 
 impl Entry {
@@ -211,7 +161,9 @@ impl Inventory {
         };
         // With a filter, the source reads whole directories, which may exceed a restricted range.
         let filter = scope.is_unrestricted().then_some(&is_wanted as _);
-        source.state(point, &scope.range, filter, &mut collect).await?;
+        source
+            .state_within(point, &scope.range, &scope.ranges(), filter, &mut collect)
+            .await?;
         Self::read(&mut state.finish()?, scope)
     }
 
@@ -224,7 +176,9 @@ impl Inventory {
     /// Applies all changes in a spool.
     pub fn record_all(&mut self, changes: &mut Spool<KeyValue>) -> Result<(), CommandError> {
         changes.seek(0)?;
+        let mut progress = ProgressReporter::new();
         while let Some(pair) = changes.read()? {
+            progress.show(|| format!("indexed {} objects", self.entries.len()));
             self.record(&pair)?;
         }
         Ok(())

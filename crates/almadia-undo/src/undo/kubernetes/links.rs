@@ -93,8 +93,13 @@ impl<'a> UidAssignments<'a> {
 
     /// Adds writes for the existing objects whose references are outdated.
     fn relink(&mut self) -> Result<(), CommandError> {
+        // Without an outdated UID, no object needs to be decoded.
+        let has_stale_uids = self.planner.keys_by_uid.iter().any(|(uid, key)| {
+            (self.is_restored(key) || self.planner.selected.contains(key))
+                && self.uid_of(key).is_some_and(|new| new != uid)
+        });
         for current in self.planner.current.iter() {
-            if let Some(version) = self.survivor(current)? {
+            if let Some(version) = self.survivor(current, has_stale_uids)? {
                 self.amendments
                     .entry(&current.key)
                     .or_default()
@@ -141,7 +146,7 @@ impl<'a> UidAssignments<'a> {
     }
 
     /// Returns the version to write if the object's reference to a restored object is stale or was removed.
-    fn survivor(&self, current: &'a Entry) -> Result<Option<&'a Entry>, CommandError> {
+    fn survivor(&self, current: &'a Entry, has_stale_uids: bool) -> Result<Option<&'a Entry>, CommandError> {
         let (planner, key) = (self.planner, &current.key);
         let is_written = matches!(self.verdicts.get(key), Some(ObjectDecision::Write(..)));
         if is_written || planner.outcome(&self.verdicts, key).is_none() || planner.barred.contains_key(key) {
@@ -167,6 +172,9 @@ impl<'a> UidAssignments<'a> {
         {
             return Ok(Some(earlier));
         }
+        if !has_stale_uids {
+            return Ok(None);
+        }
         for uid in current.uids()? {
             if let Some((target, _)) = self.successor(current, uid)?
                 && target != key
@@ -191,21 +199,25 @@ impl<'a> UidAssignments<'a> {
     }
 
     /// Whether the owner is known to be missing after the plan.
-    fn is_absent(&self, owner: &OwnerReference) -> bool {
+    fn is_absent(&self, holder: &Entry, owner: &OwnerReference) -> bool {
         let (planner, scope) = (self.planner, &self.planner.current.scope);
         let exists = |key| planner.outcome(&self.verdicts, key).is_some();
         let may_be_it =
             |entry: &'a Entry| entry.is_encrypted() && entry.name == owner.name && exists(&entry.key);
         match planner.keys_by_uid.get(&owner.uid) {
             Some(key) => !exists(key),
-            None => scope.is_unrestricted() && !planner.earlier.iter().any(may_be_it),
+            None => {
+                scope.is_unrestricted()
+                    && scope.includes_owner(holder, owner)
+                    && !planner.earlier.iter().any(may_be_it)
+            }
         }
     }
 
     /// The step that writes this version of an object.
     pub fn step(&self, purpose: WritePurpose, entry: &Entry) -> Result<UndoStep, CommandError> {
         let (key, current) = (&entry.key, self.planner.current.get(&entry.key));
-        let absent = Vec::from_iter(entry.owners().iter().filter(|owner| self.is_absent(owner)));
+        let absent = Vec::from_iter(entry.owners().iter().filter(|owner| self.is_absent(entry, owner)));
         let (unchanged, uids) = (Amendment::default(), self.replacements(entry)?);
         let amendment = self.amendments.get(key).unwrap_or(&unchanged);
         let value = match amendment

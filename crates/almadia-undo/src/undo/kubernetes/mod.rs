@@ -27,6 +27,7 @@ mod planner;
 mod pools;
 mod readable;
 mod round;
+mod scope;
 mod settle;
 mod stalled;
 #[cfg(test)]
@@ -158,13 +159,8 @@ impl ObjectPlan {
             Err(error) if is_denied(&error) => request.range(),
             outcome => outcome.map(|_| registry(&layout))?,
         };
-        let scope = ObjectScope {
-            // A release can have objects in any namespace.
-            namespaces: (!request.is_release()).then(BTreeSet::new),
-            has_all_services: false,
-            layout,
-            range,
-        };
+        // A release can have objects in any namespace.
+        let scope = ObjectScope::new(layout, range, (!request.is_release()).then(BTreeSet::new));
         let mut planner = load_planner(source, cluster, origin, scope, goal, rules).await?;
         let mut revision = rules.plan_revision;
         if planner
@@ -207,10 +203,14 @@ impl ObjectPlan {
         };
         planner.barred = readable::retired(cluster, &planner, &request.common.assume_readable).await?;
         Ok(Self {
+            notes: warning
+                .into_iter()
+                .chain(planner.earlier.scope.caveat())
+                .map(str::to_owned)
+                .collect(),
             round: RestoreRound::plan(&mut planner, revision)?,
             planner,
             revision,
-            notes: warning.into_iter().map(str::to_owned).collect(),
             api: Kubectl::new(request.common.kubeconfig.as_deref(), cluster.timeout()),
             unread: None,
         })
@@ -345,6 +345,7 @@ async fn load_planner(
     mut goal: UndoTarget,
     rules: UndoPolicy,
 ) -> Result<Planner, CommandError> {
+    scope.fit_to(cluster).await?;
     match &goal {
         UndoTarget::Keys(keys) => scope.widen(keys),
         UndoTarget::Interval(interval) => scope.widen(interval.keys()),
@@ -376,7 +377,8 @@ async fn load_planner(
         }
         let mut planner = Planner::new(goal.clone(), rules, earlier, planned);
         planner.current = current;
-        if !scope.widen(&planner.selected) {
+        let selected = planner.selected.iter().filter_map(|key| planner.earlier.get(key));
+        if !(scope.widen(&planner.selected) | scope.widen_to_owners(selected)) {
             return Ok(planner);
         }
     }

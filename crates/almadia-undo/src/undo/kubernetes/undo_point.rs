@@ -396,6 +396,9 @@ impl UndoPointFinder<'_> {
     }
 
     async fn not_found(&self, named: &NamedObject, current: Option<&KeyValue>) -> CommandError {
+        if let Err(error) = self.source.require_complete(0, None).await {
+            return error;
+        }
         let (place, other_source) = match self.source {
             HistorySource::Live(_) => (
                 "the history that the cluster still has",

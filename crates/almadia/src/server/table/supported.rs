@@ -303,6 +303,18 @@ const STORAGE: &[Setting] = &[
          preset is `kubernetes`, with the prefix /registry",
     ),
     Almadia.flag(
+        "initial-retention",
+        "TIME",
+        "Keep deleted and replaced Kubernetes objects for this long, at most 30d; 0 keeps none. It applies unless a \
+         retention policy has been set before. Without it, a new cluster keeps them for 24h",
+    ),
+    Almadia.flag(
+        "initial-retention-prefixes",
+        "PREFIXES",
+        "Comma-separated prefixes for --initial-retention, written like the API server's --etcd-prefix. By default, \
+         the members look for Kubernetes objects",
+    ),
+    Almadia.flag(
         "memory-budget-bytes",
         "BYTES",
         "Memory for the key index and cached values, in bytes. Values that do not fit are read from disk. \

@@ -83,6 +83,7 @@ fn undo(root: &str, earlier: &[&str], current: &[&str]) -> Planner {
         layout: layout.into(),
         namespaces: None,
         has_all_services: true,
+        bulk: None,
     };
     let [earlier, current] = [earlier, current].map(|lines| {
         let mut state = Inventory::new(&scope).unwrap();
