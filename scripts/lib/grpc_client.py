@@ -11,7 +11,9 @@ from .outcome import skip
 # Tests are collected without it.
 with contextlib.suppress(ImportError):
     import h2.connection
+    import h2.errors
     import h2.events
+    import h2.exceptions
     import h2.settings
 
 WINDOW_BYTES_MAX = 2**31 - 1
@@ -54,7 +56,7 @@ class Connection(contextlib.AbstractContextManager["Connection"]):
     def __exit__(self, *_: object) -> None:
         self._socket.close()
 
-    def send(self, method: str, request: bytes, *, end_stream: bool = True) -> int:
+    def send(self, method: str, request: bytes, *, end_stream: bool = True, cancel: bool = False) -> int:
         """Starts a call, such as "KV/Put", and returns its stream without waiting for the response."""
         stream = self._h2.get_next_available_stream_id()
         headers = {":method": "POST", ":scheme": "http", ":path": f"/etcdserverpb.{method}"}
@@ -62,10 +64,15 @@ class Connection(contextlib.AbstractContextManager["Connection"]):
         self._h2.send_headers(stream, list(headers.items()))
         for chunk in self._chunks(stream, struct.pack(">BI", 0, len(request)) + request):
             self._h2.send_data(stream, chunk)
-        if end_stream and stream not in self._results:
+        if cancel:
+            self._h2.reset_stream(stream, h2.errors.ErrorCodes.CANCEL)
+        elif end_stream and stream not in self._results:
             self._h2.end_stream(stream)
         self._flush()
         return stream
+
+    def has_free_stream(self) -> bool:
+        return bool(self._h2.open_outbound_streams < self._h2.remote_settings.max_concurrent_streams)
 
     def call(self, method: str, request: bytes) -> bool:
         """Waits for the end of a call. Raises OSError unless it succeeded."""
@@ -81,7 +88,12 @@ class Connection(contextlib.AbstractContextManager["Connection"]):
         """Reads from the socket once, and discards response bodies."""
         if not (data := self._socket.recv(size)):
             raise ConnectionError("the server closed the connection")
-        for event in self._h2.receive_data(data):
+        try:
+            events = self._h2.receive_data(data)
+        except h2.exceptions.ProtocolError as error:
+            # The library rejects every frame after a GOAWAY.
+            raise ConnectionError(str(error)) from error
+        for event in events:
             if isinstance(event, h2.events.DataReceived):
                 self.received_bytes += len(event.data)
             elif isinstance(event, h2.events.StreamReset):

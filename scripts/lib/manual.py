@@ -11,7 +11,7 @@ from .outcome import fail
 ROOT = Path(__file__).resolve().parents[2]
 # Every other page of docs/operating is checked, so a new page is checked by default.
 UNCHECKED_PAGES = {
-    "doctor": "diagnosis; the doctor-* scenarios of tests/failures run its commands",
+    "doctor": "diagnosis; the drill in tests/doctor runs its commands",
     "failure-modes": "measurements",
     "kubernetes": "needs Kubernetes",
     "large-clusters": "scaling reads, mostly on Kubernetes",

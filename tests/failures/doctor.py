@@ -1,11 +1,12 @@
 """Runs `almadia doctor` and its advice as an operator would, and measures what it says."""
 
 import json
+import os
 import subprocess
-import time
+from pathlib import Path
 from typing import Any
 
-from lib.member import Member
+from lib.member import ALMADIA, Member
 from lib.outcome import fail, wait_for
 from lib.probe import NEVER, seconds_until
 from lib.process import Process, run
@@ -19,20 +20,23 @@ WAIT_SECONDS = 90
 
 class Doctor:
     def __init__(self, bed: Testbed, *options: str) -> None:
-        if certificates := bed.cluster.certificates:
-            options += (f"--cacert={certificates.ca}",)
-        self.bed, self.options, self.endpoints = bed, list(options), bed.cluster.endpoints
+        self.bed, self.options, self.endpoints = bed, [*options, *bed.cluster.client_flags], bed.cluster.endpoints
+        # etcdctl is beside etcd.
+        self.env = {"PATH": f"{Path(bed.binary).parent}{os.pathsep}{os.environ['PATH']}"}
         self.findings: list[Any] = []
         # The short form must pass on a machine of any speed, where members may really be slow to respond.
         self.is_short = bed.scale < 1
 
     def almadia(self, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
-        command = [self.bed.binary, "--endpoints", self.endpoints, *self.options, *words]
+        command = [ALMADIA, "--endpoints", self.endpoints, *self.options, *words]
         command += ["--ignore=slow_link"] if self.is_short and words[0] == "doctor" else []
-        return run(*command, code=0 if check else None, stdin=subprocess.DEVNULL, timeout=120)
+        return run(*command, code=0 if check else None, stdin=subprocess.DEVNULL, timeout=120, env=self.env)
+
+    def succeeds(self, *words: str) -> bool:
+        return self.almadia(*words, check=False).returncode == 0
 
     def running(self, *words: str) -> Process:
-        return Process([self.bed.binary, "--endpoints", self.endpoints, *words], self.bed.directory)
+        return Process([ALMADIA, "--endpoints", self.endpoints, *self.options, *words], self.bed.directory, self.env)
 
     def is_healthy(self, *words: str) -> bool:
         """Runs the command once, and keeps its findings."""
@@ -72,12 +76,16 @@ class Doctor:
 
         wait_for(kind, is_reported, WAIT_SECONDS, on_timeout=lambda text: fail(f"{text}: {self.findings}"))
 
-    def follow_advice(self) -> None:
-        """Pastes the commands of the first finding into a shell."""
-        for command in self.findings[0]["commands"] or fail(f"no command in {self.findings[0]}"):
-            script = f'almadia() {{ "$0" "$@"; }}; {command}'
-            # A slow machine needs a longer timeout.
-            run("bash", "-c", script, self.bed.binary, env={"ALMADIA_TIMEOUT": "60s"})
+    def follow_advice(self, kind: str | None = None) -> None:
+        """Pastes the commands of a finding, by default the first, into a shell."""
+        finding = self.findings[self.kinds().index(kind) if kind else 0]
+        for command in finding["commands"] or fail(f"no command in {finding}"):
+            self.paste(command)
+
+    def paste(self, command: str, check: bool = True) -> subprocess.CompletedProcess[str]:
+        # A slow machine needs a longer timeout.
+        script, env = f'almadia() {{ "$0" "$@"; }}; {command}', self.env | {"ALMADIA_TIMEOUT": "60s"}
+        return run("bash", "-c", script, ALMADIA, code=0 if check else None, stdin=subprocess.DEVNULL, env=env)
 
     def ends(self) -> None:
         """Waits until there is no problem, and the first finding is gone. Past elections cannot be repaired."""
@@ -97,15 +105,6 @@ class Doctor:
 
         assert not [member.name for member in self.bed.cluster if member not in stoppable and code(member) != 1]
         wait_for("--can-stop to allow it", lambda: not any(map(code, stoppable)), WAIT_SECONDS, on_timeout=fail)
-
-    def false_alarms(self, run_count: int) -> int:
-        count = 0
-        for _ in range(run_count):
-            count += not self.is_healthy()
-            if self.findings[0]["severity"] != "note":
-                self.print_findings(1)
-            time.sleep(0.1)
-        return count
 
     def print_findings(self, count: int | None = None) -> None:
         for finding in self.findings[:count]:

@@ -1,6 +1,5 @@
-"""The drill of `almadia doctor`: each scenario causes an incident, expects its cause first, and then ends it."""
+"""Incidents that the generated drill in tests/doctor lacks. Each expects its cause first, and then ends it."""
 
-import functools
 import itertools
 import os
 import shutil
@@ -10,31 +9,11 @@ import pytest
 
 from lib.client import encode
 from lib.cluster import Cluster, MemberSpec
-from lib.member import LOOPBACK, Member, bootstrap
-from lib.network import set_loss
+from lib.member import LOOPBACK, bootstrap, free_url
 from lib.outcome import wait_for
 from lib.resources import shifted_clock
-from lib.sync_delay import HANG
 
 from .doctor import Doctor, begin
-
-
-def wipe(member: Member) -> None:
-    member.kill()
-    shutil.rmtree(member.data_dir)
-    member.spawn()
-
-
-@pytest.mark.alone
-def test_doctor_healthy(bed):
-    """Nothing is wrong."""
-    doctor, *members = begin(bed, volume_mib=None)
-    count = bed.scaled(100)
-    bed.timeouts(f"problems in {count} idle runs", doctor.false_alarms(count))
-    with doctor.running("bench", "mix", "--rate=300", "--clients=16", "--keys=200", "--duration=10m", "--target=any"):
-        bed.timeouts(f"problems in {count} runs under load", doctor.false_alarms(count))
-    assert {"busiest_client", "failure_tolerance", "backup", "undo_reach"} <= set(doctor.kinds())
-    doctor.allows_only(*members)
 
 
 def test_doctor_slow_disk(bed):
@@ -43,35 +22,6 @@ def test_doctor_slow_disk(bed):
     bed.delay_syncs(0.3, [slow])
     doctor.names(("slow_disk", slow))
     doctor.allows_only(slow)
-    bed.heal()
-    doctor.ends()
-
-
-def test_doctor_all_disks_slow(bed):
-    """All syncs take 1.5 s."""
-    doctor, *members = begin(bed, slow_disks=True)
-    bed.delay_syncs(1.5)
-    doctor.names(*(("slow_disk", member) for member in members))
-    bed.heal()
-    doctor.ends()
-
-
-def test_doctor_disk_hangs(bed):
-    """The leader's disk hangs."""
-    doctor, leader, follower, _ = begin(bed, slow_disks=True)
-    bed.bystander([follower])
-    bed.delay_syncs(HANG, [leader])
-    doctor.names(("disk_stalled", leader))
-    bed.heal()
-    doctor.ends()
-
-
-def test_doctor_disks_full(bed):
-    """The volumes of a majority are full."""
-    doctor, leader, follower, _ = begin(bed, volume_mib=256)
-    bed.fill_volumes(leader, follower)
-    doctor.names(("disk_full", leader), ("disk_full", follower))
-    doctor.follow_advice()
     bed.heal()
     doctor.ends()
 
@@ -88,34 +38,12 @@ def test_doctor_checkpoints_fail(bed):
     doctor.ends()
 
 
-def test_doctor_sync_fails(bed):
-    """The leader exits after a failed sync."""
-    doctor, leader, follower, _ = begin(bed, slow_disks=True)
-    bed.bystander([follower])
-    bed.disks[leader].fails = True
-    doctor.names(("member_down", leader))
-    doctor.allows_only(leader)
-    bed.heal()
-    leader.start()
-    doctor.ends()
-
-
 def test_doctor_frozen(bed):
     """The first endpoint is frozen."""
     doctor = begin(bed)[0]
     bed.cluster[0].pause()
     doctor.names(("member_down", bed.cluster[0]))
     bed.cluster[0].resume()
-    doctor.ends()
-
-
-def test_doctor_wiped(bed):
-    """The first endpoint has lost its data."""
-    doctor = begin(bed)[0]
-    wipe(bed.cluster[0])
-    bed.cluster[1].wait()
-    doctor.names(("empty_data_directory", bed.cluster[0]))
-    doctor.follow_advice()
     doctor.ends()
 
 
@@ -148,65 +76,6 @@ def test_doctor_quorum_lost(bed):
     doctor.ends()
 
 
-def test_doctor_cut_off(bed):
-    """The leader's outgoing packets are lost."""
-    doctor, leader, _, _ = begin(bed, network=True)
-    set_loss(bed.links(leader), 1)
-    doctor.names(("cut_off", leader))
-    doctor.allows_only(leader)
-    bed.heal()
-    doctor.ends()
-
-
-def test_doctor_followers_apart(bed):
-    """The followers cannot reach each other."""
-    doctor, _, one, other = begin(bed, network=True)
-    set_loss(bed.both_ways(one, other), 1)
-    doctor.names(("cut_off", None))
-    doctor.allows_only(one, other)
-    bed.heal()
-    doctor.ends()
-
-
-def test_doctor_isolated(bed):
-    """Fault injection isolates a follower."""
-    doctor, _, follower, _ = begin(bed, flags=["--enable-fault-injection"])
-    doctor.almadia("fault", "isolate", follower.name, "--timeout=60s")
-    doctor.names(("isolated", follower))
-    doctor.follow_advice()
-    doctor.ends()
-
-
-def test_doctor_slow_link(bed):
-    """Round trips to the leader take 200 ms."""
-    doctor, leader, _, _ = begin(bed, network=True)
-    bed.delay_links(0.2, leader)
-    doctor.names(("slow_link", leader))
-    bed.heal()
-    doctor.ends()
-
-
-def test_doctor_dns(bed):
-    """A follower cannot resolve its peers' names."""
-    records = f"{LOOPBACK} m0.test m1.test m2.test\n"
-
-    def use_names(cluster: Cluster) -> None:
-        for member in cluster:
-            (member.root / "hosts").write_text(records)
-            (member.root / "nsswitch.conf").write_text("hosts: files\n")
-            mount = 'for name in hosts nsswitch.conf; do mount --bind "$0/$name" "/etc/$name" || exit; done; exec "$@"'
-            member.wrapper = ["unshare", "--mount", "sh", "-c", mount, str(member.root)]
-            member.advertised_peer = member.peer.replace(LOOPBACK, f"{member.name}.test")
-        bootstrap(cluster.members)
-
-    doctor, _, follower, _ = begin(bed, prepare=use_names)
-    (follower.root / "hosts").write_text("")
-    doctor.names(("dns", follower))
-    doctor.allows_only()
-    (follower.root / "hosts").write_text(records)
-    doctor.ends()
-
-
 def test_doctor_certificate(bed):
     """A follower restarts with an expired peer certificate."""
     doctor, _, follower, _ = begin(bed, tls="server")
@@ -230,51 +99,6 @@ def test_doctor_flood(bed):
         doctor.names(("heavy_client", None))
         doctor.follow_advice()
         doctor.ends()
-
-
-def test_doctor_quota(bed):
-    """The storage quota is reached."""
-    doctor, leader, _, _ = begin(bed, flags=["--quota-backend-bytes=1000000"])
-    for number in range(3):
-        leader.try_call("kv/put", key=encode(b"large/%d" % number), value=encode(bytes(600_000)))
-    doctor.names(("quota_reached", None))
-    doctor.almadia("del", "--prefix", "large/")
-    doctor.ends()
-
-
-@pytest.mark.alone
-def test_doctor_memory(bed):
-    """Keys fill the memory budget."""
-    doctor, leader, _, _ = begin(bed, budget_mib=32)
-    for _ in range(1000):
-        puts = [{"request_put": {"key": encode(b"long/" + os.urandom(4000))}} for _ in range(100)]
-        if not leader.try_call("kv/txn", success=puts):
-            break
-    doctor.names(("memory_full", None))
-    doctor.almadia("del", "--prefix", "long/", "--timeout=60s")
-    for member in bed.cluster:
-        member.command.append("--memory-budget-bytes=1GiB")
-        member.start()
-    doctor.ends()
-
-
-def test_doctor_alarm(bed):
-    """A tool has raised the NOSPACE alarm."""
-    doctor, leader, _, _ = begin(bed)
-    member_id = leader.call("maintenance/status")["leader"]
-    leader.call("maintenance/alarm", action="ACTIVATE", alarm="NOSPACE", memberID=member_id)
-    doctor.names(("alarm", None))
-    doctor.follow_advice()
-    doctor.ends()
-
-
-def test_doctor_never_started(bed):
-    """A member was added by mistake."""
-    doctor, leader, _, _ = begin(bed)
-    wait_for("the addition", functools.partial(leader.call, "cluster/member/add", peerURLs=[f"http://{LOOPBACK}:9"]))
-    doctor.names(("member_not_started", None))
-    doctor.follow_advice()
-    doctor.ends()
 
 
 def test_doctor_elections(bed):
@@ -309,43 +133,11 @@ def test_doctor_backup(bed):
     doctor.names(("backup_failing", None))
     doctor.almadia("backup", "create", str(bed.directory / "backups"))
     doctor.ends()
-    with doctor.running("backup", "follow", str(bed.directory / "archive")):
+    url = free_url()
+    with doctor.running("backup", "follow", str(bed.directory / "archive"), f"--metrics-address={url}"):
         wait_for("the continuous backup", lambda: "a continuous backup is" in doctor.almadia("doctor").stdout)
-
-
-def test_doctor_slow_disk_and_dead_member(bed):
-    """The leader is killed while a follower's disk is slow."""
-    doctor, leader, slow, _ = begin(bed, slow_disks=True)
-    bed.delay_syncs(0.3, [slow])
-    leader.kill()
-    doctor.names(("member_down", leader), ("slow_disk", slow))
-    bed.heal()
-    leader.start()
-    doctor.ends()
-
-
-def test_doctor_clock_and_full_disk(bed):
-    """One follower's clock is wrong, and the other's volume is full."""
-    doctor, _, early, full = begin(bed, volume_mib=256)
-    early.env = shifted_clock("+30s")
-    early.start()
-    bed.fill_volumes(full)
-    doctor.names(("disk_full", full), ("clock_skew", early))
-    bed.heal()
-    early.env = {}
-    early.start()
-    doctor.ends()
-
-
-def test_doctor_wiped_and_slow_link(bed):
-    """Of five members, one has lost its data and one has a slow link."""
-    doctor, _, lost, far = begin(bed, 5, network=True)
-    wipe(lost)
-    bed.delay_links(0.2, far)
-    doctor.names(("empty_data_directory", lost), ("slow_link", far))
-    doctor.follow_advice()
-    bed.heal()
-    doctor.ends()
+        assert doctor.is_healthy(f"--backup-metrics={url}/metrics")
+    assert not doctor.is_healthy(f"--backup-metrics={url}") and "archive_stopped" in doctor.kinds()
 
 
 def test_doctor_bundle(bed):

@@ -1,25 +1,22 @@
 """`almadia doctor` examines a real etcd, and its advice works there."""
 
-import os
-from pathlib import Path
+import shutil
 
 import pytest
 
-from lib.client import encode
-from lib.member import ALMADIA
+from lib.client import encode, prefix_range
+from lib.cluster import Certificates, MemberSpec
 from lib.outcome import wait_for
+from tests.doctor.site import issue, use_own_certificates
 
 from .doctor import Doctor
 
 
 @pytest.fixture
-def start_etcd(bed, etcd, monkeypatch):
-    monkeypatch.setenv("PATH", str(Path(os.environ["ALMADIA_ETCDCTL_BIN"]).parent), prepend=os.pathsep)
-
+def start_etcd(bed, etcd):
     def start(size, **settings):
         bed.binary = etcd
         bed.start(size, **settings)
-        bed.binary = ALMADIA
         return Doctor(bed)
 
     return start
@@ -35,6 +32,20 @@ def test_doctor_etcd_full(bed, start_etcd):
     doctor.follow_advice()
     assert bed.put(member)
     doctor.ends()
+
+
+def test_doctor_etcd_peer_certificate(bed, start_etcd):
+    """The peers have a CA of their own, and a certificate of it has expired."""
+
+    def use_peer_ca(cluster):
+        use_own_certificates(cluster)
+        shutil.copy(peers.ca, cluster[0].root / "peer-trusted-ca-file")
+
+    peers = Certificates(bed.directory, set())
+    doctor = start_etcd(1, tls="mutual", prepare=use_peer_ca)
+    issue(bed.cluster, bed.cluster[0].root / "peer-cert-file", 2 * 86_400, peers)
+    doctor.is_healthy()
+    assert "has a peer certificate that expired" in doctor.findings[0]["message"]
 
 
 def test_doctor_etcd_members(bed, start_etcd):
@@ -53,3 +64,53 @@ def test_doctor_etcd_members(bed, start_etcd):
     slow.kill()
     doctor.reports("member_down", slow.name)
     doctor.allows_only(slow)
+
+
+def test_doctor_etcd_history(bed, start_etcd):
+    """Nothing compacts, and a watcher reads nothing. A compaction then leaves a file that is mostly free space."""
+    doctor = start_etcd(1, flags=["--quota-backend-bytes=40000000"])
+    member, kinds = bed.cluster[0], {"no_compaction", "slow_watcher", "fragmented"}
+    with member.open("watch", create_request=prefix_range()):
+        doctor.is_healthy()
+        assert not kinds & set(doctor.kinds())
+        with doctor.running("bench", "put", "--clients=256", "--keys=10", "--value-bytes=100", "--duration=10m"):
+            wait_for("a long history", lambda: member.revision() > 100_000, 300, interval=0.5)
+        doctor.reports("no_compaction", severity="warning")
+        doctor.reports("slow_watcher", severity="warning")
+    member.call("kv/compaction", revision=member.revision(), physical=True)
+    # etcd counts the free pages at later commits.
+    bed.probe([member], bed.put, 0.5)
+    doctor.reports("fragmented", severity="warning")
+    doctor.follow_advice("fragmented")
+    doctor.is_healthy()
+    assert not kinds & set(doctor.kinds())
+
+
+def test_doctor_etcd_churn(bed, start_etcd):
+    """The leader changes four times."""
+    doctor = start_etcd(3)
+    for _ in range(4):
+        leader, (follower, _) = bed.roles()
+        leader.call("maintenance/transfer-leadership", targetID=follower.status()["header"]["member_id"])
+    doctor.reports("frequent_elections")
+
+
+def test_doctor_etcd_slow_peer(bed, start_etcd):
+    doctor = start_etcd(2, network=True, prepare=lambda _: bed.delay_links(0.06))
+    doctor.is_short = False
+    doctor.reports("slow_link", "ms to m1", severity="warning")
+
+
+def test_doctor_etcd_learner(bed, etcd, start_etcd):
+    """A learner is no problem and no substitute for a voter, and the suggested promotion works."""
+    doctor = start_etcd(1)
+    voter, learner = bed.cluster[0], bed.cluster.add(MemberSpec(binary=etcd))
+    voter.call("cluster/member/add", peerURLs=[learner.peer], isLearner=True)
+    learner.spawn()
+    wait_for("the learner", learner.status)
+    doctor.allows_only(learner)
+    assert doctor.is_healthy(), doctor.findings
+    promotion = doctor.findings[doctor.kinds().index("learner")]["advice"].split("'")[1]
+    doctor.paste(f"{promotion} --endpoints={voter.url}")
+    learner.wait()
+    assert doctor.is_healthy() and "learner" not in doctor.kinds()

@@ -7,8 +7,9 @@ import ssl
 
 from lib.client import Client, encode
 from lib.cluster import Certificates
-from lib.member import LOOPBACK, bootstrap
+from lib.member import LOOPBACK, bootstrap, free_url
 from lib.outcome import fail, wait_for
+from tests.doctor.faults.disks import damage
 
 from .doctor import Doctor, begin
 
@@ -16,6 +17,7 @@ from .doctor import Doctor, begin
 def test_doctor_large_packets_lost(bed):
     """A follower receives heartbeats but no large packet, first while idle and then under writes."""
     doctor, leader, stuck, _ = begin(bed, network=True)
+    assert "members_on_one_host" in doctor.kinds()
     for link in bed.links(target=stuck):
         link.mtu = 1500
     doctor.reports("cut_off", stuck.name, "large message")
@@ -64,6 +66,21 @@ def test_doctor_broken_config(bed):
     assert not {"cannot_restart", "not_inspected"} & set(doctor.kinds())
     password.unlink()
     assert not doctor.is_healthy() and "cannot_restart" in doctor.kinds()
+
+
+def test_doctor_damaged_wal(bed):
+    """A member that the client cannot reach reads its files at the request of a peer."""
+
+    def hide(cluster):
+        cluster[2].command.append(f"--advertise-client-urls={free_url()}")
+
+    doctor = begin(bed, prepare=hide)[0]
+    first, second, hidden = bed.cluster
+    doctor.endpoints = first.url
+    doctor.allows_only(*bed.cluster)
+    damage(hidden, "wal/0*.wal", 4096 + 20)
+    doctor.allows_only(first, second)
+    assert "the WAL is corrupt" in doctor.almadia("doctor", "--can-stop", hidden.name, check=False).stdout
 
 
 def test_doctor_limits(bed):

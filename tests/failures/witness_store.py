@@ -21,7 +21,7 @@ class WitnessStore:
         # A request with these bytes takes effect, but its connection is closed without a response.
         self.loses_response_to: bytes | None = None
         self.lost_count = 0
-        self.member = bed.enter_context(Member(*server_command(bed.binary), name="witness"))
+        self.member = bed.enter_context(Member(*server_command(bed.binary), "--bcrypt-cost=4", name="witness"))
         volume = mount_tmpfs(bed.directory / "witness", 1024)
         self.member.data_dir, self.member.log = volume / "data", bed.directory / "witness.log"
         self.member.start()
