@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::content::{self, items, text};
 use super::inventory::is_automatic;
+use super::observed::own_taints;
 
 /// The author of a change. By default, that is an unknown tool.
 #[derive(Default)]
@@ -83,7 +84,11 @@ pub(super) fn differences(old: &[u8], new: &[u8]) -> Option<Vec<FieldDifference>
     let is_continuous =
         object["kind"] == "Node" || content::field(old, "/metadata/uid") == object["metadata"]["uid"];
     let mut found = Vec::new();
-    visit_differences(&before, &after, &mut Vec::new(), &mut |path, is_removal| {
+    visit_differences(&before, &after, &mut Vec::new(), &mut |path, mut is_removal| {
+        // The taints have one owner, which may have added only that of a condition. They differ here in those of people.
+        let is_taints = object["kind"] == "Node" && path == ["spec", "taints"];
+        is_removal |=
+            is_taints && own_taints(&after).all(|taint| own_taints(&before).any(|known| known == taint));
         let entries = items(&object["metadata"]["managedFields"]).iter();
         let owners = Vec::from_iter(entries.filter(|entry| !is_removal && owns(&entry["fieldsV1"], path)));
         let is_routine =
@@ -91,7 +96,10 @@ pub(super) fn differences(old: &[u8], new: &[u8]) -> Option<Vec<FieldDifference>
         found.push(FieldDifference {
             path: path.to_vec(),
             is_removal,
-            is_by_controller: is_continuous && !owners.is_empty() && owners.iter().all(is_routine),
+            is_by_controller: is_continuous
+                && !is_taints
+                && !owners.is_empty()
+                && owners.iter().all(is_routine),
             owners: owners
                 .iter()
                 .map(|entry| text(&entry["manager"]).to_owned())

@@ -84,7 +84,7 @@ pub(super) fn is_autoscaler(entry: &Value) -> bool {
 }
 
 /// The taints that people have set.
-fn own_taints(node: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn own_taints(node: &Value) -> impl Iterator<Item = &Value> {
     items(&node["spec"]["taints"]).iter().filter(|taint| {
         let key = text(&taint["key"]);
         key == "node.kubernetes.io/out-of-service"
