@@ -60,6 +60,7 @@ fn burst_ends_at_a_pause_or_with_another_tool() {
             true,
             "rbr a c",
         ),
+        ("0 r/a 1 x; 4 r/a 2 x edited", false, "a a"),
         // One heartbeat does not show a pause, however long ago the last one was.
         (
             "0 leases/l 2 x; 9 r/a 0 x; 10 leases/l 3 x; 10 r/b 0 x",

@@ -139,3 +139,27 @@ fn visit_differences(
         path.pop();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_the_taints_of_people_are_an_edit_of_a_node() {
+        let node = |metadata: Value, taint| {
+            json!({"kind": "Node", "metadata": metadata, "spec": {"taints": [{"key": taint}]}})
+                .to_string()
+                .into_bytes()
+        };
+        let entry = json!({"manager": "kubelet", "fieldsV1": {"f:spec": {"f:taints": {}}}});
+        let registered = node(json!({"managedFields": [entry]}), "node.kubernetes.io/not-ready");
+        let found = differences(&node(json!({}), "dedicated"), &registered).unwrap();
+        assert!(matches!(&found[..], [one] if one.is_removal && !one.is_by_controller));
+        let annotated = json!({"annotations": {"node.alpha.kubernetes.io/ttl": "0"}});
+        assert!(!is_edited(
+            &registered,
+            &node(annotated, "node.kubernetes.io/unreachable")
+        ));
+    }
+}

@@ -28,7 +28,9 @@ pub(super) const CLAIM_ANNOTATIONS: [FieldPath; 5] = [
         "volume.beta.kubernetes.io/storage-provisioner",
     ],
 ];
-const IN_EVERY_KIND: [FieldPath; 4] = [
+const IN_EVERY_KIND: [FieldPath; 5] = [
+    // A Node that was created without fields has no `managedFields` that would name the controller.
+    &["metadata", "annotations", "node.alpha.kubernetes.io/ttl"],
     &["status"],
     &["metadata", "creationTimestamp"],
     &["metadata", "finalizers"],
