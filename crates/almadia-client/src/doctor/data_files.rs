@@ -1,4 +1,4 @@
-//! Has the member that is about to stop read its data files, which is too costly for every run.
+//! Asks the member that is about to stop to read its data files.
 
 use std::time::Duration;
 
