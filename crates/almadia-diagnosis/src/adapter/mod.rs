@@ -51,9 +51,8 @@ impl MemberReport {
             raft: raft(facts),
             storage: storage(facts),
             backups: backups(facts),
-            alarms: alarms
-                .chain(etcd_status.into_iter().flat_map(status_alarms))
-                .collect(),
+            // etcd's metric counts the activations, so it stays above 0 after one disarm.
+            alarms: etcd_status.map_or_else(|| alarms.collect(), |status| status_alarms(status).collect()),
             bytes: sizes(facts, etcd_status),
             process: process(facts),
         }

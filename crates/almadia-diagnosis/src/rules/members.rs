@@ -82,11 +82,13 @@ pub(super) fn down(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Opti
             "member_not_started",
             format!("was added at {urls}, but has never started"),
         );
-        return Some(
-            finding
-                .advise("start the member, or else remove it")
-                .run_with(cluster.tool(), format!("member remove {:x}", listed.id)),
-        );
+        return Some(match cluster.has_leader() {
+            true => finding.advise("start the member, or else remove it").run_with(cluster.tool(), format!("member remove {:x}", listed.id)),
+            false => finding.advise(
+                "start the member, because its removal needs a quorum. If it cannot start and was added to a single \
+                 member, copy that one's data directory, and restart it once with --force-new-cluster",
+            ),
+        });
     }
     let link = cluster
         .members()

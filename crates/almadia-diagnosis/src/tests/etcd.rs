@@ -72,3 +72,29 @@ fn history_is_discarded_only_if_that_can_end_the_alarm() {
         assert_eq!(Vec::from_iter(names).join(" "), expected);
     }
 }
+
+#[test]
+fn status_overrules_the_metric_of_a_disarmed_alarm() {
+    let mut facts = etcd("etcd_debugging_server_alarms{alarm_type='NOSPACE',server_id='c'} 90");
+    check(&facts, "quota_reached", "abc");
+    facts.members[2].status = Some(Default::default());
+    check(&facts, "", "abc");
+}
+
+#[test]
+fn removal_is_suggested_only_with_a_quorum() {
+    for has_leader in [0, 1] {
+        let mut facts = etcd("");
+        stop(&mut facts, 2, "connection refused");
+        facts.members[2].member.as_mut().unwrap().name.clear();
+        for member in &mut facts.members[..2] {
+            member
+                .metrics
+                .insert(0, format!("etcd_server_has_leader {has_leader}"));
+        }
+        let found = findings(&facts)
+            .into_iter()
+            .find(|one| one.kind == "member_not_started");
+        assert_eq!(found.unwrap().commands.len(), has_leader);
+    }
+}
