@@ -2,8 +2,10 @@
 
 use crate::random_fills::compact_all;
 use almadia_command::Revision;
+use almadia_consensus::Lane;
 use almadia_disk::Disk;
 use almadia_member::Member;
+use almadia_member::internal::{MembershipChange, RequestError, change_membership, is_history_incomplete};
 use almadia_store::ChangeQuery;
 use almadia_test_cluster::{TestCluster, drop_log, put};
 use almadia_test_support::TestRng;
@@ -53,6 +55,32 @@ async fn member_that_received_a_snapshot_copies_the_history_from_any_peer() {
     world.crash(first).await;
     sleep(Duration::from_secs(30)).await;
     assert_eq!(count_retained(&member), 12);
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_member_with_the_history_is_removed_only_after_the_copy() {
+    let world = TestCluster::new(2);
+    world.start_all().await;
+    let leader = world.member(world.leader().await);
+    overwrite(&leader, 300).await;
+    let late = world.ids().into_iter().find(|id| *id != leader.id()).unwrap();
+    drop_log(&world.member(late)).await;
+    world.stop(late).await;
+    for name in world.disk(late).list("retained").unwrap() {
+        world.disk(late).remove(&format!("retained/{name}")).unwrap();
+    }
+    world.slow_down(Lane::Forward, Duration::from_millis(300));
+    let member = world.start(late).await;
+    world.leader().await;
+    let remove = |through| change_membership(through, "".into(), MembershipChange::Remove(leader.id()));
+    for through in [&leader, &member] {
+        assert_eq!(remove(through).await.err(), Some(RequestError::HistoryNotCopied));
+    }
+    assert!(is_history_incomplete(&member) && !is_history_incomplete(&leader));
+    sleep(Duration::from_secs(200)).await;
+    assert!(!is_history_incomplete(&member));
+    remove(&member).await.unwrap();
+    assert_eq!(count_retained(&member), 300);
 }
 
 #[tokio::test(start_paused = true)]
