@@ -82,7 +82,7 @@ const RESERVED: &[(&str, &str, &str)] = &[
     ),
     (
         "tonic",
-        "proto etcd test-server sim client undo backup testbed almadia",
+        "proto etcd test-server sim client undo backup witness-stores testbed almadia",
         "only the API layer and its clients use gRPC",
     ),
     (
