@@ -94,4 +94,6 @@ def run_pod(site, pod):
     env = {one["name"]: one["value"] for one in container["env"]}
     assert {word for word in [*container["args"], *env.values()] if word.startswith("/")} == mounted
     env = {name: localize(site, value) for name, value in env.items()} | {"PATH": site.env["PATH"]}
+    # A developer's volume may have less free space than a node should.
+    assert env.pop("ALMADIA_MIN_FREE_SPACE") == "16%"
     return site.follow(localize(site, shlex.join(["almadia", *container["args"]])), env)
