@@ -57,6 +57,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(Path::new(&out).join("methods.rs"), methods(&pool))?;
     let mut config = tonic_prost_build::Config::new();
     config.skip_debug(SECRET);
+    // These traits are released, and prost omits them from a message that has a list of messages.
+    config.message_attribute(".almadia.v1.ChangesRequest", "#[derive(Eq, Hash)]");
     for message in EXTENSIBLE {
         config.message_attribute(message, "#[non_exhaustive]");
     }
