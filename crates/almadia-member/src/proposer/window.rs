@@ -60,8 +60,9 @@ pub(super) struct SendWindow {
     /// (period, latency) samples taken under low load, ascending in both. The first holds the idle latency.
     idle_samples: VecDeque<(u64, Duration)>,
     last_latency: Duration,
-    /// The bytes charged to the window after the last batch was sent.
-    load_bytes: u64,
+    /// Whether the window has limited a batch, or the idle latency has proved too high, since the last probe. A probe
+    /// delays commands by two rounds, so a load that the window does not affect causes none.
+    needs_probe: bool,
     period: u64,
     rounds: u32,
     /// Whether the window is closed in order to measure the idle latency with a single command.
@@ -178,7 +179,6 @@ impl SendWindow {
         let before = self.in_flight_bytes();
         let is_probe = self.is_probing && before == 0;
         let is_timed = is_probe || self.flights.iter().all(|flight| flight.timing.is_none());
-        self.load_bytes = capacity.used;
         if is_timed || capacity.used > before || capacity.has_costly {
             self.flights.push(InFlightBatch {
                 tickets,
@@ -220,11 +220,8 @@ impl SendWindow {
     }
 
     fn begin_period(&mut self) {
-        if self.load_bytes >= SHARED_BYTES_MIN
-            && self.rounds >= PROBE_ROUNDS_MIN
-            && !self.is_too_slow_to_probe()
-        {
-            (self.is_probing, self.rounds) = (true, 0);
+        if self.needs_probe && self.rounds >= PROBE_ROUNDS_MIN && !self.is_too_slow_to_probe() {
+            (self.is_probing, self.needs_probe, self.rounds) = (true, false, 0);
         }
     }
 
@@ -250,6 +247,9 @@ impl SendWindow {
         self.last_latency = latency;
         // A loaded batch must not raise the idle latency, or the window would feed on its own delay.
         let is_light = timing.capacity.used < SHARED_BYTES_MIN || self.is_too_slow_to_probe();
+        let is_full = timing.capacity.used >= timing.capacity.window && !self.is_probing;
+        let is_outdated = self.idle_latency().is_some_and(|idle| latency < idle / 2);
+        self.needs_probe = !is_light && (self.needs_probe || is_full || is_outdated);
         if is_light || self.idle_latency().is_some_and(|idle| latency < idle) {
             self.record_idle(latency);
         }
@@ -257,11 +257,11 @@ impl SendWindow {
         let Some(idle) = self.idle_latency().filter(|_| !timing.is_probe) else {
             return;
         };
-        let (target, WindowCapacity { window, used, .. }) = (2 * idle + LATENCY_SLACK, timing.capacity);
+        let (target, window) = (2 * idle + LATENCY_SLACK, timing.capacity.window);
         if latency > target {
             let factor = target.div_duration_f64(latency).max(0.5);
             self.bytes = (self.bytes as f64 * factor) as u64;
-        } else if used >= window && !self.is_probing {
+        } else if is_full {
             let factor = target.div_duration_f64(latency).min(2.0);
             self.bytes = self
                 .bytes
@@ -332,6 +332,22 @@ mod tests {
         let mut cluster = Cluster::new();
         cluster.round(2000, 100);
         assert!(longest(&cluster.flood(3, 1)) < Duration::from_millis(15));
+    }
+
+    #[test]
+    fn load_below_the_window_is_never_drained() {
+        let mut cluster = Cluster::new();
+        cluster.round(1, 140);
+        assert!((0..200).all(|_| cluster.round(24, 140).0 == 24 * 16 * KIB));
+    }
+
+    #[test]
+    fn window_shrinks_after_a_slow_period_even_if_it_is_not_full() {
+        let mut cluster = Cluster::new();
+        cluster.round(1, 400);
+        cluster.flood(30, 400);
+        let rounds = Vec::from_iter((0..500).map(|_| cluster.round(300, 1)));
+        assert!(longest(&rounds[400..]) < Duration::from_millis(15));
     }
 
     #[test]
