@@ -1,6 +1,7 @@
 //! Limits how long a batch of writes waits for further writes.
 //!
-//! The limit grows with the number of concurrent writes, so a lightly loaded cluster never waits.
+//! The limit grows with the number of concurrent writes, so a lightly loaded cluster never waits. Waiting saves CPU time,
+//! so a cluster whose rounds wait for the network or the disk does not wait either.
 
 use std::time::Duration;
 
@@ -28,6 +29,14 @@ impl BatchDelay {
     /// Creates a delay, or returns `None` if it exceeds [`BatchDelay::MAX`]. Zero disables the delay.
     pub fn new(delay_max: Duration) -> Option<Self> {
         (delay_max <= Self::MAX).then_some(Self(delay_max))
+    }
+
+    /// Returns the delay for rounds that wait `io_time` for I/O. Such rounds overlap instead.
+    pub(crate) fn unless_io_bound(self, io_time: Duration) -> Self {
+        match io_time < self.0 / 2 {
+            true => self,
+            false => Self(Duration::ZERO),
+        }
     }
 
     /// Returns the maximum delay for a member with `count` concurrent writes.

@@ -8,6 +8,7 @@
 use crate::batch_delay::BatchDelay;
 use crate::error::{ConsensusStopped, ended};
 use crate::raft::{CommittedLeader, Payload, RejectionResponder, RejectionSink};
+use crate::raft_handle::RaftHandle;
 use crate::state_machine::Raft;
 use almadia_command::{MemberId, Proposal, Term};
 use std::collections::BTreeMap;
@@ -46,9 +47,9 @@ pub(crate) struct GroupCommit {
 }
 
 impl GroupCommit {
-    pub(crate) fn start(raft: Raft, delay: BatchDelay) -> Self {
+    pub(crate) fn start(handle: RaftHandle, delay: BatchDelay) -> Self {
         let (tx, rx) = mpsc::channel(QUEUED_BATCHES_MAX);
-        tokio::spawn(run(raft, rx, GroupCommitPolicy::new(delay)));
+        tokio::spawn(run(handle, rx, delay));
         Self { tx, delay }
     }
 
@@ -60,12 +61,13 @@ impl GroupCommit {
     }
 }
 
-async fn run(raft: Raft, mut rx: mpsc::Receiver<ProposalBatch>, mut rule: GroupCommitPolicy) -> Option<()> {
-    let mut group = Vec::new();
+async fn run(handle: RaftHandle, mut rx: mpsc::Receiver<ProposalBatch>, delay: BatchDelay) -> Option<()> {
+    let (mut group, mut rule) = (Vec::new(), GroupCommitPolicy::new(delay));
     loop {
         let idle_since = Instant::now();
         let mut next = Some(rx.recv().await?);
         let started_at = Instant::now();
+        rule.delay = delay.unless_io_bound(handle.liveness.io_time());
         rule.begin(started_at - idle_since);
         while let Some(batch) = next.take() {
             let wait = rule.add(&batch.proposals);
@@ -78,7 +80,7 @@ async fn run(raft: Raft, mut rx: mpsc::Receiver<ProposalBatch>, mut rule: GroupC
             }
         }
         // If the task yielded in between, openraft would start a round with a part of the group.
-        tokio::task::unconstrained(append(&raft, &mut group)).await?;
+        tokio::task::unconstrained(append(&handle.raft, &mut group)).await?;
     }
 }
 

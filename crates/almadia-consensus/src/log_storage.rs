@@ -22,6 +22,7 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -199,7 +200,10 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
             liveness.unapplied.appended(last, bytes);
             metrics.received.note(last, Instant::now());
         }
+        let runtime = Handle::current();
         let done = move |result: Result<(), WalError>| {
+            // The WAL's thread has no clock of its own in the simulator.
+            let _clock = runtime.enter();
             liveness.syncs.completed();
             if let (Some(last), Ok(())) = (last, &result) {
                 metrics.persisted.note(last, Instant::now());

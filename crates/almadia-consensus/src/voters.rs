@@ -143,11 +143,13 @@ pub(crate) fn update_quorum_health(handle: &RaftHandle, term: Term, resources: R
     let alone = able_to_take_over(handle, voters).filter_map(latency_of);
     let sync_latency = alone.chain(majority_bound(voters, latency_of)).min();
     let round_trip = majority_bound(voters, |id| Some(measured(id)?.1));
+    let floor_of = |id| measured(id).map(|_| handle.liveness.contacts.round_trip_min(id));
     let has_capacity = |(health, _): (PeerHealth, _)| !health.lacks_capacity && !health.is_stalled;
     if let (Some(sync_latency), Some(round_trip)) = (sync_latency, round_trip) {
         handle.liveness.set_quorum(QuorumHealth {
             sync_latency,
             round_trip,
+            round_trip_min: majority_bound(voters, floor_of).unwrap_or_default(),
             has_capacity: can_serve(handle, voters, |id| measured(id).is_some_and(has_capacity)),
         });
     }

@@ -217,7 +217,7 @@ impl Consensus {
         };
         let reads = ReadIndexService::new(handle.clone(), saved_term.clone(), announced, read_links);
         Ok(Self {
-            group_commit: GroupCommit::start(handle.raft.clone(), options.batch_delay),
+            group_commit: GroupCommit::start(handle.clone(), options.batch_delay),
             versions: Arc::new(VersionUpgrader::new(handle.clone(), options.cluster_version_max)),
             reads: Arc::new(reads),
             ticker: Ticker::new(),
@@ -365,9 +365,11 @@ impl Consensus {
         self.group_commit.submit(batch).await
     }
 
-    /// How long a batch of writes may wait for further writes.
+    /// How long a batch of writes may wait for further writes, given the present latency of the network and the disk.
     pub fn batch_delay(&self) -> BatchDelay {
-        self.group_commit.delay
+        self.group_commit
+            .delay
+            .unless_io_bound(self.handle.liveness.io_time())
     }
 
     /// Waits until the log has capacity. Returns false if this member loses leadership of `term` first.

@@ -1,5 +1,6 @@
 //! Records the latest response from each peer and its time.
 
+use super::floor::LatencyFloor;
 use super::health::PeerHealth;
 use super::quorum::is_majority;
 use crate::raft::RaftVote;
@@ -41,6 +42,7 @@ struct PeerContact {
     /// Time of the first request since then.
     unanswered_since: Option<Instant>,
     heartbeat: Option<HeartbeatResponse>,
+    round_trips: LatencyFloor<8>,
     /// The term and the send time of the newest heartbeat for which the peer granted the lease.
     lease_granted: Option<(Term, Instant)>,
     /// The vote with which the peer last rejected a heartbeat.
@@ -74,6 +76,7 @@ impl PeerContacts {
     pub(crate) fn record_heartbeat(&self, peer: u64, response: HeartbeatResponse) {
         let mut contacts = self.lock();
         let contact = contacts.entry(peer).or_default();
+        contact.round_trips.record(response.round_trip());
         if response.grants_lease {
             let at = if Mutant::LeaseDatedAtResponse.is_planted() {
                 response.received_at
@@ -100,6 +103,12 @@ impl PeerContacts {
     pub(crate) fn heartbeat(&self, peer: u64, age_max: Duration) -> Option<HeartbeatResponse> {
         let last = self.lock().get(&peer)?.heartbeat;
         last.filter(|response| response.received_at.elapsed() <= age_max)
+    }
+
+    /// The shortest round trip of about the last second's heartbeats, or zero if there were too few.
+    pub(crate) fn round_trip_min(&self, peer: u64) -> Duration {
+        let floor = self.lock().get(&peer).map(|contact| contact.round_trips.get());
+        floor.unwrap_or_default()
     }
 
     pub(crate) fn is_reachable(&self, peer: u64, age_max: Duration) -> bool {

@@ -170,6 +170,8 @@ pub(crate) struct PeerHealth {
 pub(crate) struct QuorumHealth {
     pub(crate) sync_latency: Duration,
     pub(crate) round_trip: Duration,
+    /// The shortest recent round trip, which excludes waits for a CPU.
+    pub(crate) round_trip_min: Duration,
     /// A majority has enough space and memory, and no stalled disk.
     pub(crate) has_capacity: bool,
 }
@@ -249,6 +251,7 @@ mod tests {
 
     fn quorum(sync_ms: u64, has_capacity: bool) -> Option<QuorumHealth> {
         Some(QuorumHealth {
+            round_trip_min: Duration::ZERO,
             sync_latency: Duration::from_millis(sync_ms),
             has_capacity,
             ..QuorumHealth::default()

@@ -1,11 +1,12 @@
 //! Keeps the cluster available when disks or network links are slow.
 //!
-//! This module does not affect what is committed. Only [`PeerContacts::confirmed_since`] is safety-critical, because
-//! the leader lease depends on it. `docs/internals/health.md` describes the design.
+//! Only [`PeerContacts::confirmed_since`] is safety-critical, because the leader lease depends on it.
+//! `docs/internals/health.md` describes the design.
 
 mod applies;
 mod checkpoints;
 mod contacts;
+mod floor;
 pub(crate) mod health;
 mod pacing;
 mod pair;
@@ -173,6 +174,12 @@ impl Liveness {
     pub(crate) fn round_trip(&self) -> Duration {
         let known = self.state().quorum.map(|(quorum, _)| quorum.round_trip);
         known.unwrap_or_default().min(self.lease)
+    }
+
+    /// Returns the time for which a round of replication waits for the network and the disk, however idle the CPUs are.
+    pub(crate) fn io_time(&self) -> Duration {
+        let round_trip = self.state().quorum.map(|(quorum, _)| quorum.round_trip_min);
+        round_trip.unwrap_or_default() + self.syncs.latency_min()
     }
 
     /// Records a possible cause for losing the leader of `term`. A transfer takes precedence over a closed connection.

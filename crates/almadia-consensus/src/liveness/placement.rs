@@ -143,6 +143,7 @@ mod tests {
         let (mut placement, start) = (LeaderPlacement::default(), Instant::now());
         let mut decide = |sync_latency, elapsed| {
             let quorum = QuorumHealth {
+                round_trip_min: Duration::ZERO,
                 sync_latency,
                 ..QuorumHealth::default()
             };

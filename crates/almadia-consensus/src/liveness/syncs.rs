@@ -1,8 +1,9 @@
 //! Tracks the WAL writes that are not synced yet, and bounds their size.
 //!
-//! The WAL completes writes in order, on its own thread. That thread reads no clock here, so that the simulator stays
-//! deterministic: durations are sampled on the runtime instead, at least once per heartbeat.
+//! The WAL completes writes in order, on its own thread. The age of a write in progress is sampled on the runtime, at
+//! least once per heartbeat.
 
+use super::floor::LatencyFloor;
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::{Mutex, MutexGuard};
@@ -33,6 +34,7 @@ struct SyncQueue {
     window_started_at: Option<Instant>,
     /// The longest sampled wait in the previous window and in the current one.
     peaks: [Duration; 2],
+    latencies: LatencyFloor<64>,
 }
 
 impl SyncQueue {
@@ -54,9 +56,19 @@ impl SyncMonitor {
         queue.bytes += bytes;
     }
 
-    /// Records that the oldest write is synced, or has failed.
+    /// Records that the oldest write is synced, or has failed. It reads the clock of the current runtime.
     pub(crate) fn completed(&self) {
-        self.change(|queue| queue.bytes -= queue.writes.pop_front().map_or(0, |(_, bytes)| bytes));
+        self.change(|queue| {
+            if let Some((submitted_at, bytes)) = queue.writes.pop_front() {
+                queue.bytes -= bytes;
+                queue.latencies.record(submitted_at.elapsed());
+            }
+        });
+    }
+
+    /// The latency of the fastest recent write.
+    pub(crate) fn latency_min(&self) -> Duration {
+        self.queue().latencies.get()
     }
 
     /// Runs a write and marks openraft as blocked until it completes.

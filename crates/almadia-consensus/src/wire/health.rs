@@ -34,6 +34,8 @@ pub struct WireQuorumHealth {
     round_trip_ms: u32,
     #[prost(bool, tag = "3")]
     has_capacity: bool,
+    #[prost(uint32, tag = "4")]
+    round_trip_min_us: u32,
 }
 
 impl From<PeerHealth> for WirePeerHealth {
@@ -72,6 +74,7 @@ impl From<QuorumHealth> for WireQuorumHealth {
             sync_latency_ms: to_ms(quorum.sync_latency),
             round_trip_ms: to_ms(quorum.round_trip),
             has_capacity: quorum.has_capacity,
+            round_trip_min_us: u32::try_from(quorum.round_trip_min.as_micros()).unwrap_or(u32::MAX),
         }
     }
 }
@@ -81,6 +84,7 @@ impl From<WireQuorumHealth> for QuorumHealth {
         Self {
             sync_latency: Duration::from_millis(wire.sync_latency_ms.into()),
             round_trip: Duration::from_millis(wire.round_trip_ms.into()),
+            round_trip_min: Duration::from_micros(wire.round_trip_min_us.into()),
             has_capacity: wire.has_capacity,
         }
     }
@@ -112,9 +116,10 @@ mod tests {
         let quorum = QuorumHealth {
             sync_latency: Duration::from_millis(7),
             round_trip: Duration::from_millis(8),
+            round_trip_min: Duration::from_micros(9),
             has_capacity: true,
         };
-        let golden = b"\x08\x07\x10\x08\x18\x01";
+        let golden = b"\x08\x07\x10\x08\x18\x01\x20\x09";
         assert_eq!(WireQuorumHealth::from(quorum).encode_to_vec(), golden);
         assert_eq!(WireQuorumHealth::decode(&golden[..]).map(Into::into), Ok(quorum));
     }
