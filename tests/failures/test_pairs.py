@@ -1,6 +1,7 @@
 """Scenarios with two members and a witness."""
 
 import functools
+import json
 import random
 import statistics
 import time
@@ -112,6 +113,20 @@ def test_pair_stutter(bed):
         healthy.stop()
         repair(bed, store)
     bed.seconds(f"longest pause after {len(pauses)} deaths", max(pauses), goal=2)
+
+
+def test_pair_frequent_takeovers(bed):
+    """`doctor` suggests a longer timeout for a member that pauses, but not for one that crashes."""
+    store = start_pair(bed)
+    victim, peer = bed.cluster
+    for disturb, is_suggested in (victim.kill, False), (victim.pause, True):
+        for _ in range(3):
+            disturb()
+            expect_state(peer, "degraded")
+            repair(bed, store)
+        findings = json.loads(run(bed.binary, "doctor", "-o", "json", "--endpoints", peer.url, code=None).stdout)
+        named = [finding["member"] for finding in findings["findings"] if "--election-timeout" in finding["advice"]]
+        assert (victim.name in named) == is_suggested, findings
 
 
 def test_pair_narrow_link(bed):

@@ -44,6 +44,8 @@ pub(crate) struct RaftReport {
     pub(crate) leader_count: Option<f64>,
     /// Those in its event log, oldest first: how many milliseconds ago, and the leader's ID unless it is this member.
     pub(crate) elections: Vec<(u64, Option<u64>)>,
+    /// How many milliseconds ago it became a learner, for each time in its event log.
+    pub(crate) demotion_ages_ms: Vec<u64>,
     /// Only the leader has the lags and the skews.
     pub(crate) lag_entries: BTreeMap<u64, f64>,
     pub(crate) behind_seconds: BTreeMap<u64, f64>,

@@ -402,6 +402,27 @@ fn first_and_old_elections_do_not_count() {
 }
 
 #[test]
+fn only_recent_takeovers_from_one_process_suggest_a_longer_timeout() {
+    for (state, counts, age_ms, expected, stoppable) in [
+        ("protected", [0, 3], 900_000, "frequent_takeovers:b?", "ab"),
+        ("protected", [0, 3], 900_001, "", "ab"),
+        ("protected", [2, 2], 0, "", "ab"),
+        ("", [0, 3], 0, "", ""),
+    ] {
+        let mut facts = pair([state; 2], "VV");
+        for (member, count) in facts.members.iter_mut().zip(counts) {
+            let kind = "learner".to_owned();
+            member.events = vec![message!(MemberEvent { age_ms, kind }); count];
+        }
+        check(&facts, expected, stoppable);
+        let is_suggested = findings(&facts)
+            .iter()
+            .any(|finding| finding.advice.contains("--election-timeout"));
+        assert_eq!(is_suggested, !expected.is_empty());
+    }
+}
+
+#[test]
 fn accepted_load_is_summed_over_members() {
     let mut facts = healthy();
     for (rejected, expected) in [(1000, ""), (0, "heavy_client?")] {

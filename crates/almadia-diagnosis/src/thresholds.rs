@@ -23,6 +23,8 @@ pub(crate) const CERTIFICATE_DAYS: f64 = 14.0;
 
 // No alert covers the following.
 
+/// Within the window of elections. A member's first demotion may only be the result of its restart.
+pub(crate) const DEMOTION_COUNT: usize = 3;
 pub(crate) const LIMIT_SHARE: f64 = 0.8;
 /// Half of the proposal queue.
 pub(crate) const QUEUED_PROPOSALS: f64 = 2500.0;

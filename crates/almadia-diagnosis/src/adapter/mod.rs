@@ -124,6 +124,7 @@ fn raft(facts: &MemberFacts) -> RaftReport {
         "follows" => Some((event.term, (event.age_ms, Some(event.peer_id)))),
         _ => None,
     });
+    let demotions = facts.events.iter().filter(|event| event.kind == "learner");
     let counts = by_peer(facts, "etcd_network_peer_round_trip_time_seconds_count");
     let sums = by_peer(facts, "etcd_network_peer_round_trip_time_seconds_sum").into_iter();
     let round_trips = sums.filter_map(|(id, sum)| Some((id, (sum / counts.get(&id)? * 1000.0) as u64)));
@@ -137,6 +138,7 @@ fn raft(facts: &MemberFacts) -> RaftReport {
         queued_proposals: value(facts, "almadia_proposals_queued"),
         leader_count: value(facts, "etcd_server_leader_changes_seen_total"),
         elections: BTreeMap::from_iter(elections).into_values().collect(),
+        demotion_ages_ms: demotions.map(|event| event.age_ms).collect(),
         lag_entries: by_peer(facts, "almadia_peer_lag_entries"),
         behind_seconds: by_peer(facts, "almadia_peer_behind_seconds"),
         clock_skew_seconds: by_peer(facts, "almadia_peer_clock_skew_seconds"),

@@ -58,6 +58,7 @@ pub(crate) const RULES: &[Rule] = &[
     Rule::Cluster(clients::busiest_client),
     Rule::Member(members::lagging),
     Rule::Member(members::cannot_restart),
+    Rule::Member(witness::frequent_takeovers),
     Rule::Cluster(quorum::frequent_elections),
     Rule::Cluster(etcd::frequent_elections),
     Rule::Cluster(witness::degraded),

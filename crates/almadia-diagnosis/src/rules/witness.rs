@@ -4,6 +4,7 @@ use crate::facts::{ClusterState, MemberState};
 use crate::finding::Finding;
 use crate::finding::Severity::{Note, Problem, Warning};
 use crate::report::WitnessState::{self, Degraded, NoFailover, Protected, Unused, Waiting};
+use crate::thresholds::{DEMOTION_COUNT, ELECTION_WINDOW_MINUTES};
 
 impl<'a> MemberState<'a> {
     /// Without a login there are only metrics, which have no description.
@@ -46,6 +47,23 @@ pub(super) fn waiting(cluster: &ClusterState<'_>) -> Option<Finding> {
         false => "start that member with its data, or repair the network to it. Use --force-new-cluster on the waiting \
                   member only if that data is gone for good: it loses every write since the takeover",
     }))
+}
+
+/// Reads the event log of the member that lost its vote. That log ends with its process, so crashes and planned stops do
+/// not add up, as they do in its peer's count of takeovers.
+pub(super) fn frequent_takeovers(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
+    member.report.witness.filter(|state| *state != Unused)?;
+    let ages_ms = member.report.raft.demotion_ages_ms.iter();
+    let count = ages_ms
+        .filter(|age_ms| **age_ms <= ELECTION_WINDOW_MINUTES * 60_000)
+        .count();
+    let predicate = format!(
+        "has lost its vote {count} times in {ELECTION_WINDOW_MINUTES} minutes, without a restart in between"
+    );
+    (count >= DEMOTION_COUNT).then(|| member.finding(Warning, "frequent_takeovers", predicate).advise(
+        "read the cause in its peer's log message 'took over as the sole voter'. If this member pauses or lacks CPU time, \
+         or the link drops out, raise --election-timeout on both members; a real failure then pauses writes for longer",
+    ))
 }
 
 pub(super) fn degraded(cluster: &ClusterState<'_>) -> Option<Finding> {
