@@ -24,6 +24,7 @@ from .witness_store import WitnessStore
 # Far more than a busy machine needs for any step.
 STEP_SECONDS = 60
 PAUSE_GOALS = {"killed": 2, "frozen": 2, "cut-off": 2, "stopped": 2, "disk-hangs": 10}
+TAKEOVERS = "almadia_witness_takeovers_total"
 
 expect_soon = functools.partial(wait_for, timeout=STEP_SECONDS, on_timeout=fail)
 
@@ -127,6 +128,22 @@ def test_pair_frequent_takeovers(bed):
         findings = json.loads(run(bed.binary, "doctor", "-o", "json", "--endpoints", peer.url, code=None).stdout)
         named = [finding["member"] for finding in findings["findings"] if "--election-timeout" in finding["advice"]]
         assert (victim.name in named) == is_suggested, findings
+
+
+def test_pair_stopped_without_witness(bed):
+    store = WitnessStore(bed)
+    # Only members in contact hand over, and a busy machine interrupts that contact for longer than the default.
+    bed.start(2, flags=[store.flag(CLIENT_ADDRESS), "--election-timeout=3000"], network=True)
+    wait_until_protected(bed.cluster)
+    stopped, (survivor,) = bed.roles()
+    client, takeovers = bed.bystander([survivor], interval=0.05), survivor.metric(TAKEOVERS)
+    store.member.kill()
+    stopped_at = time.monotonic()
+    stopped.stop()
+    expect_state(survivor, "degraded")
+    bed.seconds("pause", client.writes.longest_gap(stopped_at, STEP_SECONDS), goal=PAUSE_GOALS["stopped"])
+    assert survivor.metric(TAKEOVERS) == takeovers + 1
+    repair(bed, store)
 
 
 def test_pair_narrow_link(bed):

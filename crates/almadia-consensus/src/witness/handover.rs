@@ -59,6 +59,7 @@ impl Witness {
         let (term, seen) = (parts.saved_term.get(), change::membership_view(&parts.handle));
         let demoted = change::demote(&parts.handle, term, &parts.versions.changing, &seen, local.peer());
         demoted.await.map_err(to_text)?;
+        self.takeovers.fetch_add(1, Ordering::Relaxed);
         let peer = local.name_of(local.peer());
         tracing::warn!(
             peer,
