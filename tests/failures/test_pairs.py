@@ -193,12 +193,36 @@ def test_pair_forced_without_witness(bed):
     forced.command.append("--force-new-cluster")
     forced.start()
     former.start()
-    for command in ["status", "--cluster"], ["doctor"]:
-        done = run(bed.binary, *command, "--endpoints", former.url, code=None)
+    # The forced member no longer lists the other.
+    both = f"{forced.url},{former.url}"
+    for *command, endpoints in ["status", "--cluster", former.url], ["doctor", former.url], ["doctor", both]:
+        done = run(bed.binary, *command, "--endpoints", endpoints, code=None)
         output = done.stdout + done.stderr
         assert "different cluster IDs" in output and "keep that member running" not in output
     store.heal()
     expect_soon("the former sole voter exits", lambda: not former.pid)
+    assert "has replaced this cluster" in former.log.read_text()
+    bed.cluster.remove(former)
+
+
+def test_pair_forced_with_unread_record(bed):
+    """The forced member was cut off from the witness when its peer attached the record."""
+    store = start_pair(bed)
+    former, (forced,) = bed.roles()
+    store.cut(forced)
+    store.member.call("kv/deleterange", **prefix_range())
+    expect_soon("a new record", store.member.get_prefix)
+    # The follower's read of the old record times out, and then that of the new one.
+    time.sleep(10)
+    forced.kill()
+    expect_state(former, "degraded")
+    former.kill()
+    store.heal()
+    forced.command.append("--force-new-cluster")
+    forced.start()
+    expect_soon("the closure", lambda: "replaced cluster is closed" in forced.log.read_text())
+    former.spawn()
+    expect_soon("the former sole voter exits or serves", lambda: not former.pid or former.serves_reads())
     assert "has replaced this cluster" in former.log.read_text()
     bed.cluster.remove(former)
 

@@ -95,6 +95,9 @@ impl Register {
                 None => self.newest.record(id, *record),
                 Some(earlier) => read = Err(self.discard(id, earlier).await),
             }
+        } else if earlier.is_none() && matches!(read, Err(RecordError::Unreachable(_))) {
+            // Every record begins blank. Without its saved key, `--force-new-cluster` could not close it.
+            self.newest.record(id, Record::default());
         }
         self.observations().read = Some((id, read.clone().map(|(record, _)| record)));
         read.map(|(record, version)| VersionedRecord { record, version })
