@@ -171,11 +171,16 @@ end_writing() {
     kubectl delete pod writer --grace-period=1 >/dev/null
     inside get on/ --prefix --keys-only | sort >"$work/kept"
     [ -z "$(cut -d' ' -f2 "$work/log" | sort | comm -23 - "$work/kept")" ] || fail "acknowledged keys are gone"
-    pause=$(python3 -c '
+    pause=$(longest_pause_ms "$work/log")
+    say "$(wc -l <"$work/log") writes meanwhile, all there; at most $pause ms from one to the next"
+}
+
+# longest_pause_ms FILE: between two lines of the writer's log.
+longest_pause_ms() {
+    python3 -c '
 import datetime, sys
 times = [datetime.datetime.fromisoformat(line.split()[0][:26]) for line in open(sys.argv[1])]
-print(max(int((b - a).total_seconds() * 1000) for a, b in zip(times, times[1:])))' "$work/log")
-    say "$(wc -l <"$work/log") writes meanwhile, all there; at most $pause ms from one to the next"
+print(max(int((b - a).total_seconds() * 1000) for a, b in zip(times, times[1:])))' "$1"
 }
 
 inside() { kubectl exec almadia-0 -- /usr/local/bin/almadia --endpoints http://127.0.0.1:2379 "$@"; }

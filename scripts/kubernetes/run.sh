@@ -16,6 +16,7 @@ source scripts/kubernetes/production.sh
 source scripts/kubernetes/features.sh
 source scripts/kubernetes/operator.sh
 source scripts/kubernetes/undo.sh
+source scripts/kubernetes/pair.sh
 trap clean_up EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
@@ -35,7 +36,7 @@ make_volumes
 say "$machines machines are ready"
 
 rows=(store_leader_killed store_moved undo install api_requests stale_dns helm_test validate scale lost_disk upgrade plain_manifests bucket
-    backup_volume continuous_backup quotas read_replicas cert_manager wildcard guards survivor operator)
+    backup_volume continuous_backup quotas read_replicas cert_manager wildcard guards survivor pair operator)
 if [ -n "${ROWS:-}" ]; then read -r -a rows <<<"$ROWS"; fi
 for row in "${rows[@]}"; do
     begin=$SECONDS
