@@ -139,6 +139,8 @@ row_validate() {
 
 # Begins to write in a pod, through the clients' Service; what is acknowledged stands in the pod's log.
 begin_writing() {
+    # The keys of an earlier row would hide a loss.
+    inside del on/ --prefix >/dev/null
     kubectl apply -f - >/dev/null <<YAML
 apiVersion: v1
 kind: Pod
