@@ -74,17 +74,10 @@ pub(crate) fn draw_plan(seed: u64, until_ms: u64) -> Plan {
         at_ms += quiet_ms + rng.between(500, 8_000);
     }
     faults.retain(|planned| planned.at_ms < until_ms);
-    // Few other pauses fall between the leader's timeout and the follower's while the follower is healthy.
-    if seed.is_multiple_of(10) {
-        faults.retain(|planned| planned.at_ms > 2 * QUIET_MS);
-        let fault = Fault::Pause {
-            host: LEADER,
-            for_ms: rng.between(600, 1_000),
-        };
-        faults.push(ScheduledFault {
-            at_ms: QUIET_MS * 3 / 2,
-            fault,
-        });
+    if let Some((fault, quiet_ms)) = first_fault(seed, &mut rng) {
+        let at_ms = QUIET_MS * 3 / 2;
+        faults.retain(|planned| planned.at_ms > at_ms + quiet_ms);
+        faults.push(ScheduledFault { at_ms, fault });
     }
     faults::version_hold::add_restarts(&mut faults, seed, machines(SIZE), until_ms);
     faults.sort_by_key(|planned| planned.at_ms);
@@ -97,6 +90,19 @@ pub(crate) fn draw_plan(seed: u64, until_ms: u64) -> Plan {
         late: Vec::new(),
         until_ms,
         faults,
+    }
+}
+
+/// Returns a fault of a healthy pair's leader that few random plans have, and the time without other faults after it.
+fn first_fault(seed: u64, rng: &mut SeededRng) -> Option<(Fault, u64)> {
+    match seed % 10 {
+        // It ends between the leader's timeout and the follower's.
+        0 => {
+            let (host, for_ms) = (LEADER, rng.between(600, 1_000));
+            Some((Fault::Pause { host, for_ms }, QUIET_MS / 2))
+        }
+        3 => Some((Fault::hung_disk(LEADER, HUNG_MS + 2_000), HUNG_MS + 2_000)),
+        _ => None,
     }
 }
 
