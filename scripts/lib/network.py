@@ -4,6 +4,7 @@ Each member has a network namespace with a TUN device for its peers and a veth d
 client traffic. Working on packets keeps TCP's retransmissions real, and needs no netem in the kernel.
 """
 
+import contextlib
 import dataclasses
 import fcntl
 import heapq
@@ -18,8 +19,11 @@ import threading
 import time
 from pathlib import Path
 
+from .namespaces import LIBC, NEW_NETWORK
+
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 CLIENT_ADDRESS = "192.0.2.254"
+CLOSED_PORT = 9
 # Jumbo frames keep the packet rate within Python's reach.
 MTU = 9000
 # A throttled link drops what would wait longer than this, as a router's full queue does.
@@ -62,10 +66,24 @@ class Network:
         self._namespaces = [directory / f"net{index}" for index in range(size)]
         self._ip([], f"address add {CLIENT_ADDRESS}/32 dev lo")
         self._devices = [self._attach(index) for index in range(size)]
+        # They also keep the devices alive if `directory` is unmounted.
+        self._descriptors = [os.open(namespace, os.O_RDONLY) for namespace in self._namespaces]
         threading.Thread(target=self._route, daemon=True).start()
 
     def wrapper(self, index: int) -> list[str]:
         return ["nsenter", f"--net={self._namespaces[index]}"]
+
+    def enter(self, index: int) -> None:
+        """Moves the calling thread into a member's namespace."""
+        if LIBC.setns(self._descriptors[index], NEW_NETWORK):
+            raise OSError(f"cannot enter {self._namespaces[index]}")
+
+    def round_trip_seconds(self, target: int) -> float:
+        """After `enter`, times a connection that the kernel of another member refuses, so no process adds to it."""
+        with socket.socket() as probe, contextlib.suppress(ConnectionRefusedError):
+            began = time.monotonic()
+            probe.connect((self.hosts[target], CLOSED_PORT))
+        return time.monotonic() - began
 
     def heal(self) -> None:
         for link in self.links.values():

@@ -62,7 +62,7 @@ class SyncDelay:
         poller.register(listener, select.POLLIN)
         held: list[tuple[float, bytes]] = []
         while True:
-            for _, events in poller.poll(5 if held else None):
+            for _, events in self._poll(poller, held[0][0] if held else None):
                 if events & select.POLLHUP:
                     return
                 # The calling thread may have been killed since.
@@ -76,6 +76,16 @@ class SyncDelay:
                     self.delayed_count += self.seconds > 0 or self.fails
             while held and held[0][0] + self.seconds <= time.monotonic():
                 respond(listener, held.pop(0)[1], self.fails)
+
+    def _poll(self, poller: "select.poll", held_since: float | None) -> list[tuple[int, int]]:
+        """Returns when the oldest sync is due, and otherwise soon enough to notice a change of `seconds`."""
+        if held_since is None:
+            return poller.poll()
+        remaining = max(0, held_since + self.seconds - time.monotonic())
+        if remaining < 0.001:
+            # poll rounds up to whole milliseconds.
+            time.sleep(remaining)
+        return poller.poll(int(min(5, remaining * 1000)))
 
     def _affects(self, notification: bytearray) -> bool:
         if not (directory := self.directory):
