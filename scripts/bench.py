@@ -5,6 +5,7 @@
   versus-etcd   any workload of `almadia bench` beside etcd
   tls           any workload of `almadia bench` with and without TLS
   latency       puts at fixed rates, and beside background work
+  delays        round trips and latency between zones and between regions, with emulated links and disks
   fairness      overload, quotas and `almadia du`
   undo          continuous backup, restore to a point, history and undo
   beside-etcd   what each command costs an etcd with a long history, and its other clients
@@ -28,6 +29,7 @@ from lib.binary import default_to_release
 default_to_release()
 import beside_etcd
 import costs
+import delays
 import figures
 import growth
 import harness
@@ -67,6 +69,7 @@ SUITES: dict[str, Callable[[], None]] = {
         latency.three_members, latency.one_member, latency.closed_loop, latency.background, deletion, tenants, pair,
         put_cost,
     ),
+    "delays": delays.main,
     "fairness": table(
         "Measures fairness under overload, quotas and `almadia du`. kubernetes/flood.py floods a real API server.",
         write_flood, tenants, costs.idle_cost, costs.quota_cost, du=disk_usage,

@@ -108,14 +108,17 @@ def running(size: int = 3, binary: str = ALMADIA, flags: Sequence[str] = ()) -> 
 
 def main(description: str | None, benchmarks: Mapping[str, Benchmark]) -> None:
     """Runs the selected benchmarks. A missed goal ends the script with the code for a missed deadline."""
-    options, rows = run(description, benchmarks)
+    require_goals(*run(description, benchmarks))
+
+
+def require_goals(options: Options, rows: Iterable[Row]) -> None:
     if not options.short and (missed := [row.measurement for row in rows if row.is_met is False]):
         retryable("missed the goal of: " + "; ".join(missed))
 
 
-def run(description: str | None, benchmarks: Mapping[str, Benchmark]) -> tuple[Options, list[Row]]:
+def run(description: str | None, benchmarks: Mapping[str, Benchmark], rounds: int = 7) -> tuple[Options, list[Row]]:
     """Runs the benchmarks that the command line selects, and prints each row."""
-    names, options = _parse(description, benchmarks)
+    names, options = _parse(description, benchmarks, rounds)
     require_binary(ALMADIA)
     make_timeouts_retryable()
     if options.separate_cores:
@@ -134,7 +137,7 @@ def run(description: str | None, benchmarks: Mapping[str, Benchmark]) -> tuple[O
     return options, rows
 
 
-def _parse(description: str | None, benchmarks: Mapping[str, Benchmark]) -> tuple[list[str], Options]:
+def _parse(description: str | None, benchmarks: Mapping[str, Benchmark], rounds: int) -> tuple[list[str], Options]:
     listing = [f"  {name:16}{(run.__doc__ or '').splitlines()[0]}" for name, run in benchmarks.items()]
     parser = argparse.ArgumentParser(
         description=description,
@@ -144,7 +147,7 @@ def _parse(description: str | None, benchmarks: Mapping[str, Benchmark]) -> tupl
     parser.add_argument("names", nargs="*", metavar="BENCHMARK", help="default: all")
     parser.add_argument("--short", action="store_true", help="small sizes; checks results, but no time or memory")
     parser.add_argument("--baseline", metavar="BIN", help="the earlier release that costs are compared with")
-    parser.add_argument("--rounds", type=int, default=7, help="alternating rounds of a cost comparison; default: 7")
+    parser.add_argument("--rounds", type=int, default=rounds, help=f"alternating rounds; default: {rounds}")
     parser.add_argument("--separate-cores", action="store_true", help="members and clients get half of the cores each")
     given = parser.parse_args()
     if unknown := [name for name in given.names if name not in benchmarks]:

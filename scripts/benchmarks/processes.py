@@ -77,13 +77,15 @@ class Thread(NamedTuple):
     name: str
     cpu_seconds: float
     switches: int
+    # Runnable, but without a core.
+    queued_seconds: float
 
 
 def threads(pid: int | None) -> Iterator[Thread]:
     for task in Path(f"/proc/{pid}/task").iterdir():
         with contextlib.suppress(OSError):
-            run_ns, _, switches = map(int, (task / "schedstat").read_text().split())
-            yield Thread(task.name, (task / "comm").read_text().strip(), run_ns / 1e9, switches)
+            run_ns, queued_ns, switches = map(int, (task / "schedstat").read_text().split())
+            yield Thread(task.name, (task / "comm").read_text().strip(), run_ns / 1e9, switches, queued_ns / 1e9)
 
 
 def thread_cpu_seconds(pid: int | None) -> dict[str, float]:
