@@ -34,7 +34,7 @@ prepare() {
 reuse_dependencies() {
     local profile
     mkdir target
-    for profile in debug release sim witness-model; do
+    for profile in debug release sim models; do
         mkdir -p "$cache/$profile"
         ln -s "$cache/$profile" "target/$profile"
     done
@@ -121,15 +121,15 @@ search_planted_bugs() {
         xargs --max-args 1 --max-procs 2 cargo sim mutants --all --bug
 }
 
-# witness_model [OPTION...]: the model has a workspace of its own, which the other stages do not lint.
-witness_model() {
-    local manifest=--manifest-path=models/witness/Cargo.toml
-    local build=("$manifest" --quiet --locked --release --target-dir target/witness-model)
+# model NAME [OPTION...]: the models have a workspace of their own, which the other stages do not lint.
+model() {
+    local manifest=--manifest-path=models/Cargo.toml package=almadia-$1-model
+    local build=("$manifest" --quiet --locked --release --target-dir target/models)
     cargo fetch "$manifest" --locked || return 75
-    cargo fmt "$manifest" --check
+    cargo fmt "$manifest" --check --package "$package" --package almadia-model-search
     deny "$manifest"
     cargo clippy "${build[@]}" -- -D warnings
-    cargo run "${build[@]}" -- "$@"
+    cargo run "${build[@]}" --bin "$package" -- "${@:2}"
 }
 
 # fuzz SECONDS, soak SECONDS: for each target.

@@ -13,10 +13,9 @@ mod state;
 mod suite;
 mod takeover;
 
+use almadia_model_search::{refute, verify};
 use scenario::Scenario;
-use stateright::{Checker, HasDiscoveries, Model};
 use std::process::ExitCode;
-use std::time::Instant;
 use suite::Search;
 
 const USAGE: &str = "usage: almadia-witness-model [--deep | NAME [TERMS ENTRIES]]
@@ -62,63 +61,15 @@ fn select(arguments: &[String]) -> Option<Vec<Search>> {
 
 /// Prints the result of a search, and returns whether it is the expected one.
 fn run(search: &Search, prints_steps: bool) -> bool {
-    let started = Instant::now();
-    let checker = explore(search.scenario, search.violates);
-    let (terms, entries) = search.scenario.bounds;
-    let (states, seconds) = (checker.unique_state_count(), started.elapsed().as_secs_f64());
-    println!(
-        "{:20} {terms} terms {entries:2} entries {states:9} states {seconds:5.1} s",
-        search.name
-    );
+    let scenario = search.scenario;
+    let (terms, entries) = scenario.bounds;
+    let label = format!("{:20} {terms} terms {entries:2} entries", search.name);
     let Some(property) = search.violates else {
-        return check_properties(&checker);
+        return verify(&label, scenario);
     };
-    let Some(path) = checker.discovery(property) else {
-        println!("  FAILED: no counterexample for \"{property}\"");
-        return false;
+    let correct = Scenario {
+        bug: None,
+        ..scenario
     };
-    println!("  violates \"{property}\", as expected");
-    if prints_steps {
-        print_steps(&path.into_actions());
-    }
-    // The counterexample must be due to the bug.
-    check_properties(&explore(
-        Scenario {
-            bug: None,
-            ..search.scenario
-        },
-        None,
-    ))
-}
-
-/// Uses one thread, so that every run has the same result.
-fn explore(scenario: Scenario, wanted: Option<&'static str>) -> impl Checker<Scenario> {
-    let end = wanted.map_or(HasDiscoveries::AnyFailures, |name| {
-        HasDiscoveries::AnyOf([name].into())
-    });
-    scenario.checker().finish_when(end).spawn_bfs().join()
-}
-
-fn check_properties(checker: &impl Checker<Scenario>) -> bool {
-    checker.model().properties().iter().all(|property| {
-        match (
-            property.expectation.discovery_is_failure(),
-            checker.discovery(property.name),
-        ) {
-            (true, None) | (false, Some(_)) => return true,
-            (false, None) => println!("  FAILED: \"{}\" is unreachable", property.name),
-            (true, Some(path)) => {
-                println!("  FAILED: violates \"{}\" without a planted bug", property.name);
-                print_steps(&path.into_actions());
-            }
-        }
-        false
-    })
-}
-
-fn print_steps(actions: &[model::Action]) {
-    for action in actions {
-        let delay = action.delays.map(|own| format!(", delaying a request of {own}"));
-        println!("    {:?}{}", action.step, delay.unwrap_or_default());
-    }
+    refute(&label, scenario, correct, property, prints_steps)
 }

@@ -7,6 +7,7 @@ use crate::scenario::{Feature, Scenario};
 use crate::state::{Member, Role, State, require};
 use crate::takeover::{StoreStep, TakeoverStep};
 use stateright::{Model, Property};
+use std::fmt;
 
 /// A step, after the index of the member or the record that takes it.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -22,6 +23,13 @@ pub(crate) struct Action {
     pub(crate) step: Step,
     /// A leader or candidate that loses its role in this step, and leaves a request in the network.
     pub(crate) delays: Option<usize>,
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let delay = self.delays.map(|own| format!(", delaying a request of {own}"));
+        write!(formatter, "{:?}{}", self.step, delay.unwrap_or_default())
+    }
 }
 
 impl Model for Scenario {

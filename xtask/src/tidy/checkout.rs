@@ -73,8 +73,9 @@ impl Checkout {
     pub fn manifests(&self) -> impl Iterator<Item = (&str, &File)> {
         self.files.iter().filter_map(|file| {
             let directory = file.path.strip_suffix("/Cargo.toml")?;
-            // A package with a workspace of its own is no part of the product.
-            (!file.text.contains("\n[workspace]\n")).then_some((directory, file))
+            // Packages in another workspace are no part of the product.
+            let is_separate = file.path.starts_with("models/") || file.text.contains("\n[workspace]\n");
+            (!is_separate).then_some((directory, file))
         })
     }
 
