@@ -13,7 +13,7 @@ from lib.process import run
 
 ROOT_PASSWORD = "rootpw"
 # The highest cluster version of the program under test.
-LATEST_VERSION = 7
+LATEST_VERSION = 8
 
 Pairs = dict[bytes, dict[str, Any]]
 

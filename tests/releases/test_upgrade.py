@@ -141,7 +141,8 @@ def test_while_clients_write(name, old, almadia, sandbox, stack):
 def test_pair(name, old, almadia, start_cluster):
     """In each state of the upgrade, and after a rollback, either member takes over."""
     (store,) = start_cluster(1)
-    pair = start_cluster(2, binary=old, flags=[f"--witness={store.url.replace('http', 'etcd')}/{name}"])
+    witness = f"--witness={store.url.replace('http', 'etcd')}/{name}"
+    pair = start_cluster(2, binary=old, flags=[witness, "--max-cluster-version=7"])
     written = {}
 
     def write(member):

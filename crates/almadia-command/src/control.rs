@@ -22,8 +22,10 @@ impl ClusterVersion {
     pub const RETENTION: Self = Self(6);
     /// Lets two voters attach a witness.
     pub const WITNESS: Self = Self(7);
+    /// Lets followers commit entries, and lets the leader check the permission for a forwarded lease renewal.
+    pub const FOLLOWER_COMMIT: Self = Self(8);
     /// The highest version that this release supports.
-    pub const LATEST: Self = Self::WITNESS;
+    pub const LATEST: Self = Self::FOLLOWER_COMMIT;
 }
 
 impl Default for ClusterVersion {

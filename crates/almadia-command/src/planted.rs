@@ -273,6 +273,24 @@ mutants! {
     CaughtUpByCount = "caught-up-by-count",
     /// A member takes part in elections while its claim of the witness is in flight.
     ElectionCancelsClaim = "election-cancels-claim",
+    /// A read index does not cover the entries that followers may commit.
+    ReadIgnoresAnnouncement = "read-ignores-announcement",
+    /// A lease renewal does not wait for the grants and revocations that followers may commit.
+    RenewalIgnoresAnnouncement = "renewal-ignores-announcement",
+    /// The leader announces entries that it has sent, but not synced.
+    AnnouncedBeforeSync = "announced-before-sync",
+    /// A follower commits announced entries that it has not synced.
+    FollowerCountsUnsynced = "follower-counts-unsynced",
+    /// The leader announces its position while entries of earlier terms are uncommitted.
+    AnnouncedBeforeOwnCommit = "announced-before-own-commit",
+    /// The leader announces its position during a membership change.
+    AnnouncedDuringChange = "announced-during-change",
+    /// The leader of four or more voters announces its position.
+    AnnouncedToMinority = "announced-to-minority",
+    /// The leader announces its position to a learner.
+    AnnouncedToLearner = "announced-to-learner",
+    /// The leader of a pair announces its position.
+    AnnouncedInPair = "announced-in-pair",
 }
 
 #[cfg(feature = "planted")]

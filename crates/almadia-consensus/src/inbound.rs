@@ -2,92 +2,27 @@
 //!
 //! A malformed frame only closes its connection and logs one warning.
 
+mod append_lane;
 mod control_lane;
 
+pub use append_lane::serve_append;
 pub use control_lane::{ControlService, ControlTraffic};
 
 use crate::error::to_text;
-use crate::liveness::Liveness;
 use crate::network::Pipe;
 use crate::raft::{RaftSnapshotMeta, RaftVote, from_position};
 use crate::state_machine::{Raft, RaftSnapshot, SnapshotData};
 use crate::storage_thread::StorageHandle;
-use crate::wire::append::{decode_batch, encode_response};
 use crate::wire::snapshot;
 use crate::wire::snapshot::{FrameKind, SnapshotAck, SnapshotAckKind, SnapshotFrame};
 use almadia_command::MemberId;
-use almadia_command::planted::Mutant;
 use almadia_store::disk::{DiskStore, MANIFEST_BYTES_MAX, SnapshotSink};
 use bytes::{Bytes, BytesMut};
-use futures_util::StreamExt;
-use openraft::raft::AppendError;
 use openraft::storage::Snapshot;
 use prost::Message;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-
-/// Receives batches of entries and acknowledges each once it is persisted, until either side closes or this member starts to
-/// reject entries. While too much is unsynced or unapplied, batches wait in the pipe.
-pub async fn serve_append(
-    raft: Raft,
-    liveness: Arc<Liveness>,
-    rejects_entries: watch::Receiver<bool>,
-    from: MemberId,
-    pipe: Pipe,
-) {
-    let Pipe { send, receive } = pipe;
-    let batches = futures_util::stream::unfold(
-        (receive, rejects_entries, liveness),
-        move |(mut receive, mut rejects_entries, liveness)| async move {
-            let next_batch = async {
-                let frame: Bytes = receive.recv().await?;
-                liveness.wait_to_accept_entries().await;
-                Some(frame)
-            };
-            let frame = tokio::select! {
-                biased;
-                _ = rejects_entries.wait_for(|rejects| *rejects) => return None,
-                frame = next_batch => frame?,
-            };
-            // One copy per batch: its entries live long in the log, and must not keep a larger read buffer alive.
-            match decode_batch(Bytes::copy_from_slice(&frame)) {
-                Ok(batch) => Some((batch, (receive, rejects_entries, liveness))),
-                Err(error) => {
-                    tracing::warn!(peer = %from, %error, "failed to decode log entries from the leader; closing the connection so that the leader resends them");
-                    None
-                }
-            }
-        },
-    );
-    let mut responses = pin!(raft.stream_append(batches));
-    loop {
-        let response = tokio::select! {
-            biased;
-            response = responses.next() => response,
-            // With a full disk the response may never be ready, and the leader has stopped waiting.
-            () = send.closed() => return,
-        };
-        let response = match response {
-            None => return,
-            Some(Ok(Err(AppendError::Conflict { log_id: at, .. })))
-                if Mutant::ConflictAsSuccess.is_planted() =>
-            {
-                Ok(Ok(Some(at)))
-            }
-            Some(response) => response,
-        };
-        match response.map(|response| response.map_err(Into::into)) {
-            Ok(response) if send.send(encode_response(&response)).await.is_ok() => {}
-            Ok(_) => return,
-            Err(error) => {
-                tracing::debug!(peer = %from, %error, "failed to append log entries because Raft has stopped; closing the connection");
-                return;
-            }
-        }
-    }
-}
 
 /// Ensures that one snapshot is received at a time, because they share a directory. A newer snapshot cancels an older one that is
 /// still in transfer, and waits until that one is cancelled or installed.

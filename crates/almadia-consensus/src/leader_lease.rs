@@ -14,14 +14,17 @@
 //!
 //! No decision of openraft depends on it. `docs/internals/leases.md` has the full safety argument.
 
+use crate::follower_commit::Announcement;
 use crate::liveness::Liveness;
 use crate::raft::{MetricsReceiver, to_position};
 use crate::saved_term::SavedTerm;
 use crate::state_machine::Raft;
+use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Term};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::watch;
 
 /// Safety factor for clock drift: the leader relies on the lease duration divided by this value.
 const LEASE_DIVISOR: u32 = 2;
@@ -35,7 +38,7 @@ pub struct LeadershipProof {
     pub committed: LogIndex,
 }
 
-/// The highest commit index and the last leadership transfer that this member has sent to its peers.
+/// The highest commit index, the last announcement and the last leadership transfer that this member has sent to its peers.
 #[derive(Clone, Debug, Default)]
 pub struct SentLeaderState(Arc<SentLeaderStateInner>);
 
@@ -43,6 +46,7 @@ pub struct SentLeaderState(Arc<SentLeaderStateInner>);
 struct SentLeaderStateInner {
     committed: AtomicU64,
     transfer_term: AtomicU64,
+    announcement: watch::Sender<Option<Announcement>>,
 }
 
 impl SentLeaderState {
@@ -54,6 +58,21 @@ impl SentLeaderState {
     /// The highest commit index that a peer may have learnt from this member.
     pub fn commit_index(&self) -> LogIndex {
         LogIndex(self.0.committed.load(Ordering::SeqCst))
+    }
+
+    /// Records an announcement, and thereby lets the append streams send it.
+    pub(crate) fn announce(&self, announcement: Announcement) {
+        self.0.announcement.send_replace(Some(announcement));
+    }
+
+    pub(crate) fn announcements(&self) -> watch::Receiver<Option<Announcement>> {
+        self.0.announcement.subscribe()
+    }
+
+    /// The last announcement in `term`. The entry of an earlier one may have been truncated.
+    pub(crate) fn announcement(&self, term: Term) -> Option<Announcement> {
+        let last = self.0.announcement.borrow();
+        last.as_ref().filter(|last| last.term() == term).cloned()
     }
 
     /// Records a leadership transfer in `term`. Must be called before the request is sent.
@@ -72,7 +91,7 @@ impl SentLeaderState {
 pub struct LeaderLease {
     own: MemberId,
     metrics: MetricsReceiver,
-    announced: SentLeaderState,
+    pub(crate) announced: SentLeaderState,
     saved_term: SavedTerm,
     liveness: Arc<Liveness>,
 }
@@ -98,6 +117,18 @@ impl LeaderLease {
     /// Returns proof of leadership, or `None` if a majority must be contacted first. The state read here may be
     /// slightly stale, which can only shorten the lease.
     pub fn leads(&self) -> Option<LeadershipProof> {
+        self.proof(Announcement::index)
+    }
+
+    /// Like [`LeaderLease::leads`], but the index covers only the writes that affect a lease renewal.
+    pub fn leads_for_renewals(&self) -> Option<LeadershipProof> {
+        self.proof(|last| match Mutant::RenewalIgnoresAnnouncement.is_planted() {
+            true => LogIndex(0),
+            false => last.lease_index,
+        })
+    }
+
+    fn proof(&self, announced_index: impl Fn(&Announcement) -> LogIndex) -> Option<LeadershipProof> {
         let term = {
             let metrics = self.metrics.borrow_watched();
             let term = Term(metrics.vote.leader_id.term);
@@ -116,7 +147,11 @@ impl LeaderLease {
         if self.announced.has_transferred(term) || self.saved_term.get() != term {
             return None;
         }
-        let committed = self.announced.commit_index();
+        let announced = self
+            .announced
+            .announcement(term)
+            .map(|last| announced_index(&last));
+        let committed = self.announced.commit_index().max(announced.unwrap_or_default());
         Some(LeadershipProof { term, committed })
     }
 }

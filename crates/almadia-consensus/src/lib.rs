@@ -48,7 +48,7 @@
 //! `consensus/` (API) → `group_commit.rs` (batching) → `state_machine.rs`, `applier.rs` and `log_storage.rs` (storage
 //! for openraft) → `outbound/` and `inbound.rs`
 //! (peers; their frames in `wire/`) → `elections.rs`, `read_index.rs`, `leader_lease.rs`, `purge_guard.rs`,
-//! `transfer.rs`, `rollback.rs` (one guarantee each) →
+//! `transfer.rs`, `rollback.rs`, `follower_commit/` (one guarantee each) →
 //! `liveness/` and `health_monitor.rs` (slow disks and links) → `clock/` and `cluster_version/` (the time and the version in the
 //! log) → `witness/` (failover with two voters).
 
@@ -64,6 +64,7 @@ mod consensus;
 mod elections;
 mod entry;
 mod error;
+mod follower_commit;
 mod group_commit;
 mod health_monitor;
 mod idle;
@@ -132,5 +133,12 @@ pub use witness::WitnessOptions;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::health_monitor::{behind_for, stop_without_files};
+    pub use crate::wire::inspect::announced_position;
     pub use crate::witness::{persist_records, schedule_closure};
+
+    /// Like [`Consensus::leader_lease`](super::Consensus::leader_lease), but the index covers only the writes that affect a
+    /// lease renewal.
+    pub fn renewal_proof(consensus: &super::Consensus) -> Option<super::LeadershipProof> {
+        consensus.lease.leads_for_renewals()
+    }
 }

@@ -23,7 +23,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 /// openraft's log storage, backed by the WAL.
@@ -35,6 +35,8 @@ pub struct LogStorage {
     metrics: Arc<RaftMetrics>,
     liveness: Arc<Liveness>,
     reader: LogReader,
+    /// The last entry whose sync has completed. It may have been truncated since.
+    pub(crate) synced: watch::Sender<Option<RaftLogId>>,
     /// The membership entries appended since the start and not yet applied. openraft needs them for its responses.
     unapplied_memberships: Arc<Mutex<Vec<RaftEntry>>>,
     /// Set while openraft loads its state after the [replay](crate::replay). It then gets no commit index, so that it
@@ -56,6 +58,7 @@ impl LogStorage {
             saved_term.raise(vote.term);
         }
         Self {
+            synced: watch::Sender::new(wal.last().and_then(|last| from_position(last.index, last.term))),
             wal,
             checkpoint,
             saved_term,
@@ -200,13 +203,21 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
             liveness.unapplied.appended(last, bytes);
             metrics.received.note(last, Instant::now());
         }
-        let runtime = Handle::current();
+        let position = entries
+            .last()
+            .and_then(|entry| from_position(entry.index, entry.term));
+        let (runtime, synced) = (Handle::current(), self.synced.clone());
+        if Mutant::AnnouncedBeforeSync.is_planted() {
+            let synced = synced.clone();
+            tokio::spawn(async move { synced.send_replace(position) });
+        }
         let done = move |result: Result<(), WalError>| {
             // The WAL's thread has no clock of its own in the simulator.
             let _clock = runtime.enter();
             liveness.syncs.completed();
             if let (Some(last), Ok(())) = (last, &result) {
                 metrics.persisted.note(last, Instant::now());
+                synced.send_replace(position);
             }
             callback.io_completed(result.map_err(io::Error::other));
         };

@@ -5,10 +5,13 @@
 //! another. The leader queries only as many voters as are missing (`read_rounds.rs`), and they respond from their saved term
 //! (`saved_term.rs`). No clock is involved.
 //!
+//! The index also covers what the followers may have committed by themselves (`follower_commit/`).
+//!
 //! Confirmation rounds run on the caller's runtime and use dedicated connections. Each connection is driven by the
 //! runtime that first used it, which in a three-member cluster is the client runtime.
 
 use crate::error::{ReadIndexError, ended};
+use crate::follower_commit::Announcement;
 use crate::leader_lease::SentLeaderState;
 use crate::liveness;
 use crate::outbound::ControlLinks;
@@ -17,9 +20,10 @@ use crate::raft_handle::RaftHandle;
 use crate::read_rounds::ReadRounds;
 use crate::saved_term::SavedTerm;
 use crate::wire::WireVote;
-use crate::wire::control::{RequestKind, ResponseKind, WireHeartbeat};
+use crate::wire::control::{RequestKind, ResponseKind, WireHeartbeat, WireHeartbeatResponse};
 use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Term};
+use futures_util::future::join_all;
 use openraft::LinearizerOption;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
@@ -66,7 +70,7 @@ impl ReadIndexService {
         Box::pin(self.read_index_confirmed(member, term)).await
     }
 
-    /// Returns an index that covers every member's applied entries, and the leader's term. Returns `None` unless a
+    /// Returns an index that covers every commit that the leader knows of, and its term. Returns `None` unless a
     /// majority has responded recently and an entry of this term is committed, which proves that the leader knows all
     /// earlier commits.
     fn commit_index_if_quorum_active(&self) -> Option<(LogIndex, Term)> {
@@ -154,13 +158,19 @@ impl ReadIndexService {
             Some(committed) => committed,
             None => self.wait_for_quorum_commit_index().await?,
         };
+        let announced = self.announced.announcement(term);
+        let index = match announced.filter(|_| !Mutant::ReadIgnoresAnnouncement.is_planted()) {
+            Some(last) if last.is_overdue(index) => index.max(Box::pin(self.committable(&last)).await),
+            Some(last) => index.max(last.index()),
+            None => index,
+        };
         let membership = self.membership_at(index, term).await?;
         let mut in_term = BTreeSet::from([self.handle.own.0]);
         if member_term == term {
             in_term.insert(member.0);
         }
         let voters = membership.membership().get_joint_config();
-        let has_term = |voter| has_term(&self.read_links, voter, self.handle.own, term);
+        let has_term = |voter| async move { self.query(voter, term, false).await.is_some() };
         match tokio::time::timeout(
             self.handle.election_max() + 2 * self.handle.liveness.round_trip(),
             self.rounds.confirm(voters, in_term, has_term),
@@ -171,21 +181,40 @@ impl ReadIndexService {
             Ok(false) | Err(_) => Err(ReadIndexError::NotLeader),
         }
     }
-}
 
-/// Queries whether a voter is still in the leader's term.
-async fn has_term(links: &ControlLinks, voter: u64, leader: MemberId, term: Term) -> bool {
-    let Some(link) = links.get(voter) else {
-        return false;
-    };
-    let request = RequestKind::Heartbeat(WireHeartbeat {
-        vote: WireVote {
-            term: term.0,
-            member: leader.0,
-            committed: true,
-        },
-        is_for_read: true,
-        ..WireHeartbeat::default()
-    });
-    matches!(link.send(request).await, Ok(ResponseKind::Heartbeat(response)) if response.higher.is_none())
+    /// Asks the followers how much of an announcement they can have committed, so that reads continue while their
+    /// disks hang or are full. One that does not respond may have committed all of it.
+    async fn committable(&self, announcement: &Announcement) -> LogIndex {
+        let synced_by = async |voter| {
+            let query = self.query(voter, announcement.term(), true);
+            let limit = self.handle.election_max() / 4 + 2 * self.handle.liveness.round_trip();
+            let response = tokio::time::timeout(limit, query).await.ok().flatten();
+            let synced = response.and_then(|response| response.synced_index);
+            synced.map_or(announcement.index(), LogIndex)
+        };
+        let followers = announcement
+            .membership
+            .voter_ids()
+            .filter(|id| *id != self.handle.own.0);
+        let synced = join_all(followers.map(synced_by)).await.into_iter().max();
+        announcement.index().min(synced.unwrap_or_default())
+    }
+
+    /// Returns the response of a voter that is still in the leader's term.
+    async fn query(&self, voter: u64, term: Term, wants_synced_index: bool) -> Option<WireHeartbeatResponse> {
+        let request = RequestKind::Heartbeat(WireHeartbeat {
+            vote: WireVote {
+                term: term.0,
+                member: self.handle.own.0,
+                committed: true,
+            },
+            is_for_read: true,
+            wants_synced_index,
+            ..WireHeartbeat::default()
+        });
+        match self.read_links.get(voter)?.send(request).await {
+            Ok(ResponseKind::Heartbeat(response)) if response.higher.is_none() => Some(response),
+            _ => None,
+        }
+    }
 }

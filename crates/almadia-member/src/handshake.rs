@@ -16,8 +16,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 /// The newest supported peer protocol version. All versions use the same handshake. Version 2 adds support for log
 /// entries and snapshots of [`ClusterVersion::HISTORY`], version 3 for [`ClusterVersion::QUOTA_ALLOWANCE`],
 /// version 4 for [`ClusterVersion::FALLING_BASELINE`], version 5 for [`ClusterVersion::RETENTION`], and version 6 for
-/// [`ClusterVersion::WITNESS`]. Version 6 also responds to diagnostic queries.
-pub const PROTOCOL_VERSION: u16 = 6;
+/// [`ClusterVersion::WITNESS`]. Version 6 also responds to diagnostic queries. Version 7 adds the messages of
+/// [`ClusterVersion::FOLLOWER_COMMIT`].
+pub const PROTOCOL_VERSION: u16 = 7;
 
 /// The oldest supported peer protocol version.
 pub const PROTOCOL_VERSION_MIN: u16 = 1;
@@ -263,8 +264,10 @@ pub(crate) fn protocol_version_min(cluster_version: ClusterVersion, lane: u8) ->
         4
     } else if cluster_version < ClusterVersion::WITNESS {
         5
-    } else {
+    } else if cluster_version < ClusterVersion::FOLLOWER_COMMIT {
         6
+    } else {
+        7
     }
 }
 

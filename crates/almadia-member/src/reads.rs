@@ -3,7 +3,10 @@
 //! The leader confirms its commit index with a quorum, and followers request that index from the leader. A read then
 //! waits until the index is applied locally. This needs no disk write, and only one wake-up per read.
 
+mod applied;
 mod pending;
+
+pub(crate) use applied::{ApplyWaitResult, wait_until_applied};
 
 use crate::apply_events::AppliedUpdates;
 use crate::corruption_check::Quarantine;
@@ -38,15 +41,6 @@ enum ReadIndexResult {
     Confirmed(LogIndex),
     /// The leader could not be confirmed or reached.
     Retry,
-    /// The member is stopping.
-    Stopped,
-}
-
-/// The result of waiting until a read index is applied.
-enum ApplyWaitResult {
-    Applied,
-    /// The entry at the read index may have been lost with the previous leader.
-    LeaderChanged,
     /// The member is stopping.
     Stopped,
 }
@@ -260,18 +254,16 @@ impl ReadIndexTask {
         index: LogIndex,
         standing: &mut watch::Receiver<LeaderState>,
     ) -> ApplyWaitResult {
-        if *self.applied.borrow() >= index || Mutant::ReadNotWaited.is_planted() {
+        if Mutant::ReadNotWaited.is_planted() {
             return ApplyWaitResult::Applied;
         }
-        let mut applied = self.applied.clone();
-        tokio::select! {
-            applied = applied.wait_for(|applied| *applied >= index) => {
-                applied.map_or(ApplyWaitResult::Stopped, |_| ApplyWaitResult::Applied)
+        let ask_again = || async {
+            match self.request_read_index(&mut self.consensus.standing()).await {
+                ReadIndexResult::Confirmed(index) => Some(index),
+                ReadIndexResult::Retry | ReadIndexResult::Stopped => None,
             }
-            changed = standing.changed() => {
-                changed.map_or(ApplyWaitResult::Stopped, |()| ApplyWaitResult::LeaderChanged)
-            }
-        }
+        };
+        wait_until_applied(index, &self.applied, standing, ask_again).await
     }
 
     async fn request_read_index(&self, standing: &mut watch::Receiver<LeaderState>) -> ReadIndexResult {

@@ -18,6 +18,7 @@ use crate::clock_sync;
 use crate::cluster_version::VersionUpgrader;
 use crate::elections::{self, RestartVoteDelay};
 use crate::error::{ConsensusStopped, ended};
+use crate::follower_commit::Announcer;
 use crate::group_commit::{GroupCommit, ProposalBatch};
 use crate::idle::{self, Ticker};
 use crate::inbound::{self, ControlService, ControlTraffic};
@@ -29,7 +30,7 @@ use crate::log_storage::LogStorage;
 use crate::metrics::RaftMetrics;
 use crate::network::{Lane, PeerAddress, PeerNetwork, Pipe};
 use crate::outbound::{self, OutboundSnapshotSource, PeerClientFactory};
-use crate::raft::{RaftNode, RejectionSink};
+use crate::raft::{RaftLogId, RaftNode, RejectionSink};
 use crate::raft_handle::RaftHandle;
 use crate::read_index::ReadIndexService;
 use crate::replay;
@@ -113,6 +114,8 @@ pub struct Consensus {
     versions: Arc<VersionUpgrader>,
     ticker: Ticker,
     wal: Wal,
+    /// The last entry that this member has synced.
+    synced: watch::Receiver<Option<RaftLogId>>,
     group_commit: GroupCommit,
     checkpoints: CheckpointWriter,
     pub(crate) keeper: StorageHandle,
@@ -121,7 +124,7 @@ pub struct Consensus {
     receptions: inbound::InboundSnapshots,
     /// True while this member rejects entries from the leader.
     rejects_entries: Arc<watch::Sender<bool>>,
-    lease: LeaderLease,
+    pub(crate) lease: LeaderLease,
     vote_delay: RestartVoteDelay,
     witness: Option<Arc<Witness>>,
 }
@@ -163,6 +166,7 @@ impl Consensus {
             let handle = &consensus.handle;
             tokio::spawn(clock_sync::run(handle.clone(), consensus.ticker));
             tokio::spawn(consensus.versions.clone().run());
+            tokio::spawn(consensus.announcer().run(consensus.synced.clone()));
             let (raft, status) = (handle.raft.clone(), consensus.raft_status.clone());
             tokio::spawn(idle::pause_ticks_while_alone(raft, handle.own, status));
             Ok(consensus)
@@ -199,7 +203,7 @@ impl Consensus {
             metrics.clone(),
             liveness.clone(),
         );
-        let read_links = outbound.read_links();
+        let (read_links, synced) = (outbound.read_links(), log.synced.subscribe());
         let raft = replay::start_raft(own, settings, outbound, (log, machine), &liveness).await?;
         witness::check_start(register, &raft, own, &view.load_full()).await?;
         elections::campaign_after(&raft, own, voted, vote_delay);
@@ -227,6 +231,7 @@ impl Consensus {
             metrics,
             saved_term,
             wal,
+            synced,
             checkpoints,
             keeper,
             network,
@@ -237,6 +242,14 @@ impl Consensus {
             vote_delay,
             witness: None,
         })
+    }
+
+    fn announcer(&self) -> Announcer {
+        Announcer {
+            handle: self.handle.clone(),
+            wal: self.wal.clone(),
+            sent: self.lease.announced.clone(),
+        }
     }
 
     /// Returns the scheduler for the member's background work.
@@ -292,6 +305,7 @@ impl Consensus {
                 let service = ControlService {
                     raft,
                     wal: self.wal.clone(),
+                    synced: self.synced.clone(),
                     vote_delay: self.vote_delay,
                     last_contact: self.last_contact.clone(),
                     saved_term: self.saved_term.clone(),
@@ -318,6 +332,7 @@ impl Consensus {
                 drop(tokio::spawn(inbound::serve_append(
                     raft,
                     liveness,
+                    self.metrics.clone(),
                     rejects_entries,
                     from,
                     pipe,

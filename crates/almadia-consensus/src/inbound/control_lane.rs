@@ -5,7 +5,7 @@ use crate::error::to_text;
 use crate::leader_state::LastContact;
 use crate::liveness::{LeaderLossCause, Liveness};
 use crate::network::Pipe;
-use crate::raft::{RaftLogId, RaftVote, TypeConfig, from_position};
+use crate::raft::{RaftLogId, RaftVote, TypeConfig, from_position, to_position};
 use crate::saved_term::SavedTerm;
 use crate::settings::VOTE_TIMEOUT;
 use crate::state_machine::Raft;
@@ -20,6 +20,7 @@ use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, V
 use openraft::type_config::TypeConfigExt;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Classifies a control connection by the requests received on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +34,7 @@ pub enum ControlTraffic {
 pub struct ControlService {
     pub(crate) raft: Raft,
     pub(crate) wal: Wal,
+    pub(crate) synced: watch::Receiver<Option<RaftLogId>>,
     pub(crate) vote_delay: RestartVoteDelay,
     pub(crate) last_contact: LastContact,
     pub(crate) saved_term: SavedTerm,
@@ -55,8 +57,8 @@ impl ControlService {
                 tracing::warn!(peer = %from, "failed to decode a Raft request from a peer; closing the connection");
                 break;
             };
-            let read_term = match request {
-                RequestKind::Heartbeat(request) if request.is_for_read => Some(Term(request.vote.term)),
+            let read_query = match request {
+                RequestKind::Heartbeat(request) if request.is_for_read => Some(request),
                 _ => {
                     traffic = ControlTraffic::Others;
                     None
@@ -66,8 +68,12 @@ impl ControlService {
                 tracing::info!(peer = %from, "rejected vote request from removed member; closing its connection");
                 break;
             }
-            if read_term == Some(self.saved_term.get()) {
-                let kind = Some(ResponseKind::Heartbeat(WireHeartbeatResponse::default()));
+            if let Some(query) = read_query.filter(|query| Term(query.vote.term) == self.saved_term.get()) {
+                let synced_index = || to_position(self.synced.borrow().as_ref()).0.0;
+                let kind = Some(ResponseKind::Heartbeat(WireHeartbeatResponse {
+                    synced_index: query.wants_synced_index.then(synced_index),
+                    ..WireHeartbeatResponse::default()
+                }));
                 let _ = send
                     .send(control::encode(&ControlResponse { number, kind }))
                     .await;

@@ -26,6 +26,8 @@ metrics! {
             => "etcd_server_apply_duration_seconds", "The latency distributions of v2 apply called by backend.";
         pub entries: Counter
             => "almadia_entries_applied_total", "The total number of log entries applied.";
+        pub(crate) follower_commits: Counter
+            => "almadia_follower_commits_total", "The total number of times that this member committed entries before its leader did.";
         pub checkpoints: Histogram = Histogram::of_disk()
             => "almadia_checkpoint_seconds", "The time taken to write a checkpoint to disk.";
         pub checkpoints_failed: Counter

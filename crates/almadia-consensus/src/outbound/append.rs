@@ -6,13 +6,14 @@
 use super::client::PeerClient;
 use super::commit_delay::CommitDelay;
 use super::error::{RpcError, network_error};
+use crate::follower_commit::Announcement;
 use crate::leader_lease::SentLeaderState;
 use crate::liveness::Liveness;
 use crate::metrics::PeerMetrics;
 use crate::network::{Lane, Pipe};
 use crate::purge_guard::{PURGE_DELAY_MAX, PurgeGuards};
-use crate::raft::{TypeConfig, to_position};
-use crate::wire::append::{decode_response, encode_batch};
+use crate::raft::{RaftVote, TypeConfig, to_position};
+use crate::wire::append::{SyncNotice, decode_response, encode_batch, encode_notice};
 use almadia_command::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -22,7 +23,7 @@ use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 /// The maximum number of batches in flight; at this bound no more are taken from openraft.
@@ -51,7 +52,7 @@ struct AppendSession<'s, S> {
     pipe: Pipe,
     /// The stream of openraft's requests; `None` if it has ended.
     input: Option<S>,
-    /// A batch that waits for capacity in the pipe.
+    /// A frame that waits for capacity in the pipe.
     outgoing: Option<Bytes>,
     commit_delay: CommitDelay,
     /// A delayed empty batch and its send deadline. A later batch replaces it.
@@ -63,7 +64,8 @@ struct AppendSession<'s, S> {
     /// Response deadline for the oldest batch in flight.
     deadline: Instant,
     peer: MemberId,
-    term: Term,
+    vote: RaftVote,
+    announcements: watch::Receiver<Option<Announcement>>,
     shared: SharedState,
 }
 
@@ -125,7 +127,8 @@ where
             started_at: Instant::now(),
             deadline: Instant::now(),
             peer,
-            term: Term(first.vote.leader_id.term),
+            vote: first.vote,
+            announcements: shared.announced.announcements(),
             shared,
         };
         session.on_batch(first);
@@ -153,6 +156,15 @@ where
         self.in_flight.push_back((frame.len(), previous));
         self.in_flight_bytes += frame.len();
         self.outgoing = Some(frame);
+    }
+
+    /// Passes the leader's announcement on, which matters only while the peer's acknowledgement is outstanding.
+    fn on_announcement(&mut self) {
+        let (last, vote) = (self.announcements.borrow_and_update(), self.vote);
+        self.outgoing = last
+            .as_ref()
+            .filter(|last| last.term().0 == vote.leader_id.term && last.is_for(self.peer))
+            .map(|&Announcement { synced, .. }| encode_notice(SyncNotice { vote, synced }));
     }
 
     /// Sends batches until a response arrives; `None` if every batch is sent and acknowledged.
@@ -183,6 +195,9 @@ where
                     if !sent {
                         return Some(Err(network_error("the peer closed the append stream")));
                     }
+                }
+                Ok(()) = self.announcements.changed(), if self.outgoing.is_none() && !self.in_flight.is_empty() => {
+                    self.on_announcement();
                 }
                 batch = next_batch(&mut self.input), if can_send => match batch {
                     Some(batch) => self.on_batch(batch),
@@ -254,13 +269,16 @@ where
         *session.idle_pipe = Some(session.pipe);
         return None;
     };
-    let rollbacks = &session.shared.liveness.rollbacks;
+    let (rollbacks, term) = (
+        &session.shared.liveness.rollbacks,
+        Term(session.vote.leader_id.term),
+    );
     match &response {
         Ok(Ok(last)) => {
-            rollbacks.record_acknowledged(session.peer, session.term, *last);
+            rollbacks.record_acknowledged(session.peer, term, *last);
         }
         Ok(Err(AppendError::Conflict { log_id: at, .. })) => {
-            rollbacks.record_conflict(session.peer, session.term, *at)
+            rollbacks.record_conflict(session.peer, term, *at)
         }
         Ok(Err(AppendError::HigherVote(_))) => {}
         Err(_) => session.shared.peer_metrics.failures.inc(),

@@ -46,6 +46,7 @@ pub(super) async fn send(
         time: liveness.clock.for_heartbeat(term),
         acknowledged: (acknowledged > batch.prev_log_id).then(|| acknowledged.as_ref().into()),
         witness: liveness.witness.own(),
+        wants_synced_index: false,
     };
     let intervals = if Mutant::LateHeartbeatsIgnored.is_planted() {
         1

@@ -3,6 +3,7 @@
 //! A batch, little-endian: `term u64, member u64, committed u8` (the leader's vote), `previous index u64, term u64`,
 //! `committed index u64, term u64`, `count u32`, then per entry `term u64, kind u8, checksum u32, length u32,
 //! data`. Positions follow from the previous one. A response: `tag u8`, then a position or a vote.
+//! A [`SyncNotice`] is the leader's vote and a position. It is shorter than any batch, and has no response.
 //! Entries are slices of the frame: nothing is copied, and each carries its proposer's checksum.
 
 use super::BadFrame;
@@ -18,6 +19,29 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 
 const HEADER_BYTES: usize = 17 + 16 + 16 + 4;
 const ENTRY_HEADER_BYTES: usize = 8 + 1 + 4 + 4;
+const NOTICE_BYTES: usize = 17 + 16;
+
+/// Tells a follower that it may commit its synced entries up to `synced`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SyncNotice {
+    pub vote: RaftVote,
+    pub synced: RaftLogId,
+}
+
+/// Encodes a notice.
+pub fn encode_notice(notice: SyncNotice) -> Bytes {
+    let mut frame = BytesMut::with_capacity(NOTICE_BYTES);
+    put_vote(&mut frame, &notice.vote);
+    put_position(&mut frame, Some(&notice.synced));
+    frame.freeze()
+}
+
+/// Decodes a frame written by [`encode_notice`], or returns `None` for any other.
+pub fn decode_notice(frame: &Bytes) -> Option<SyncNotice> {
+    let mut frame = (frame.len() == NOTICE_BYTES).then(|| frame.clone())?;
+    let (vote, synced) = (get_vote(&mut frame), get_position(&mut frame)?);
+    Some(SyncNotice { vote, synced })
+}
 
 /// Encodes a batch.
 pub fn encode_batch(batch: &AppendEntriesRequest<TypeConfig>) -> Bytes {
@@ -238,6 +262,17 @@ mod tests {
     }
 
     #[test]
+    fn notice_matches_golden_bytes_and_is_not_a_batch() {
+        let (vote, synced) = (sample().vote, sample().entries[0].log_id);
+        let bytes = encode_notice(SyncNotice { vote, synced });
+        let [three, nine, five] = [3u64, 9, 5].map(u64::to_le_bytes);
+        assert_eq!(bytes, [&three[..], &nine, &[1], &five, &three].concat());
+        assert_eq!(decode_notice(&bytes), Some(SyncNotice { vote, synced }));
+        assert_eq!(decode_notice(&encode_batch(&sample())), None);
+        assert!(decode_batch(bytes).is_err());
+    }
+
+    #[test]
     fn detects_flipped_bit_in_entry() {
         let bytes = encode_batch(&sample());
         for bit in (HEADER_BYTES + ENTRY_HEADER_BYTES) * 8..bytes.len() * 8 {
@@ -269,6 +304,7 @@ mod tests {
     proptest! {
         #[test]
         fn decode_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+            let _ = decode_notice(&bytes.clone().into());
             let _ = decode_batch(bytes.clone().into());
             let _ = decode_response(bytes.into());
         }

@@ -69,6 +69,9 @@ pub struct WireHeartbeat {
     /// Absent if the sender has no witness.
     #[prost(message, optional, tag = "9")]
     pub witness: Option<WitnessReport>,
+    /// Whether a query for a read asks for [`WireHeartbeatResponse::synced_index`].
+    #[prost(bool, tag = "10")]
+    pub wants_synced_index: bool,
 }
 
 /// The leader's reading of the cluster clock.
@@ -151,6 +154,9 @@ pub struct WireHeartbeatResponse {
     /// Absent if the sender has no witness.
     #[prost(message, optional, tag = "7")]
     pub witness: Option<WitnessReport>,
+    /// The last entry that the member has synced. It has committed no later one by itself.
+    #[prost(uint64, optional, tag = "8")]
+    pub synced_index: Option<u64>,
 }
 
 /// Encodes a message.

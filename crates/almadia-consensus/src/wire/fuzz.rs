@@ -135,6 +135,7 @@ fn control_requests() -> Vec<Bytes> {
         is_for_read: true,
         quorum: Some(crate::liveness::QuorumHealth::default().into()),
         accepts_deferral: true,
+        wants_synced_index: true,
         acknowledged: Some(LAST),
         witness: Some(crate::liveness::WitnessReport::default()),
         time: Some(control::WireClusterTime {
@@ -173,6 +174,7 @@ fn control_responses() -> Vec<Bytes> {
         health: Some(crate::liveness::PeerHealth::default().into()),
         wall_clock_ms: Some(1),
         cluster_version_max: Some(3),
+        synced_index: Some(5),
         witness: Some(crate::liveness::WitnessReport::default()),
     };
     let responses = [

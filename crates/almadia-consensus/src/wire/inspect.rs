@@ -1,8 +1,9 @@
 //! Reads votes and terms from frames, for tests that check what members send.
 
-use super::append::decode_batch;
+use super::append::{decode_batch, decode_notice};
 use super::control::{self, ControlRequest, ControlResponse, RequestKind, ResponseKind};
-use almadia_command::{MemberId, Term};
+use crate::raft::to_position;
+use almadia_command::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 
 /// Returns the request number if the frame is a vote request, excluding pre-votes.
@@ -34,13 +35,17 @@ pub fn brings_own_term(frame: &Bytes) -> bool {
     })
 }
 
+/// Returns the position up to which a frame on the append lane lets a follower commit by itself.
+pub fn announced_position(frame: &Bytes) -> Option<(LogIndex, Term)> {
+    decode_notice(frame).map(|notice| to_position(Some(&notice.synced)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::append::encode_batch;
     use super::super::{WirePosition, WireVote};
     use super::*;
     use crate::raft::{RaftEntry, from_position};
-    use almadia_command::LogIndex;
     use control::{WireVoteRequest, WireVoteResponse};
     use openraft::EntryPayload;
     use openraft::raft::AppendEntriesRequest;

@@ -7,11 +7,13 @@
 use super::clock::{CONFIRM_INTERVAL, LeaseClock};
 use super::timers::{LeaseTimers, RenewalOutcome};
 use crate::proposer::ProposalQueue;
+use crate::reads::{ApplyWaitResult, wait_until_applied};
 use crate::request_error::RequestError;
 use almadia_command::planted::Mutant;
 use almadia_command::{
     Actor, Command, Kind, LeaseCheckpoint, LeaseId, LeaseRemaining, LeaseRevoke, LogIndex, Term,
 };
+use almadia_consensus::internal::renewal_proof;
 use almadia_consensus::{Consensus, LeaderState};
 use almadia_store::LeaseTable;
 use almadia_store::Refusal;
@@ -130,7 +132,7 @@ impl Lessor {
     /// Renews one lease locally and returns its TTL in seconds, or 0 if it does not exist. Returns `None` if leadership
     /// is unconfirmed or a log entry is needed first.
     pub(crate) fn renew_at_once(&self, lease: LeaseId) -> Option<i64> {
-        let leads = self.inner.consensus.leader_lease()?;
+        let leads = renewal_proof(&self.inner.consensus)?;
         let mut guard = self.timers();
         let (timers, clock) = guard.as_mut().filter(|(timers, _)| timers.term() == leads.term)?;
         // Loaded under the lock, so that no older view comes after a newer one.
@@ -171,29 +173,24 @@ impl Lessor {
         sorted.await.ok()?
     }
 
-    /// Confirms leadership and waits until all previously acknowledged writes are applied, so that leases granted
+    /// Confirms leadership and waits until the acknowledged writes that affect leases are applied, so that leases granted
     /// through other members are visible. Uses the leader lease if possible, and a quorum round trip otherwise.
     async fn confirm(&self) -> Option<()> {
         let inner = &self.inner;
-        if self.is_confirmed() {
-            return Some(());
-        }
         let mut standing = inner.consensus.standing();
         standing.borrow_and_update();
-        let index = inner.consensus.read_index().await.ok()?;
-        let mut applied = inner.applied.clone();
-        if *applied.borrow() >= index {
-            return Some(());
-        }
-        tokio::select! {
-            applied = applied.wait_for(|applied| *applied >= index) => applied.ok().map(|_| ()),
-            _ = standing.changed() => None,
-        }
+        let read_index = || async { inner.consensus.read_index().await.ok() };
+        let index = match renewal_proof(&inner.consensus) {
+            Some(proof) => proof.committed,
+            None => read_index().await?,
+        };
+        let waited = wait_until_applied(index, &inner.applied, &mut standing, read_index).await;
+        (waited == ApplyWaitResult::Applied).then_some(())
     }
 
     /// Returns true if [`Lessor::confirm`] would return immediately.
     fn is_confirmed(&self) -> bool {
-        let leads = self.inner.consensus.leader_lease();
+        let leads = renewal_proof(&self.inner.consensus);
         leads.is_some_and(|leads| *self.inner.applied.borrow() >= leads.committed)
     }
 

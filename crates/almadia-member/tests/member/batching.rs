@@ -82,3 +82,32 @@ async fn closed_loop_clients_match_single_client_latency() {
     assert!(many <= one + Duration::from_millis(20), "{many:?} {one:?}");
     assert!(one < Duration::from_millis(3) * WRITES_EACH as u32, "{one:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn clients_that_also_read_do_not_wait_between_zones() {
+    let mut p90s = Vec::new();
+    for clients in [1, 63] {
+        let world = TestCluster::new(3);
+        world.set_round_trip(Duration::from_millis(2));
+        world.start_all().await;
+        let leader = world.leader().await;
+        sleep(Duration::from_secs(2)).await;
+        let mut ids = world.ids();
+        ids.sort_by_key(|id| *id == leader);
+        let client = async |(number, id): (usize, _)| {
+            let (member, mut latencies) = (world.member(id), Vec::new());
+            for round in 0..100 {
+                match BuildHasherDefault::<DefaultHasher>::new().hash_one((number, round)) % 2 {
+                    0 => member.read_barrier().await.unwrap(),
+                    _ => latencies.push(write(&member).await),
+                }
+            }
+            latencies
+        };
+        let each = ids.into_iter().cycle().take(clients).enumerate().map(client);
+        let mut latencies = join_all(each).await.concat();
+        latencies.sort();
+        p90s.push(latencies[latencies.len() * 9 / 10]);
+    }
+    assert!(p90s[1] <= p90s[0] + Duration::from_millis(2), "{p90s:?}");
+}

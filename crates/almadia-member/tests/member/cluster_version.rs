@@ -8,6 +8,7 @@ use almadia_test_cluster::{TestCluster, put};
 use std::time::Duration;
 use tokio::time::sleep;
 
+const LATEST: u32 = ClusterVersion::LATEST.0;
 const A_WHILE: Duration = Duration::from_secs(5);
 
 /// Waits for the cluster to settle, and returns its version and the reason that blocks an upgrade.
@@ -42,7 +43,7 @@ async fn new_cluster_has_latest_version_before_first_write() {
         let member = world.member(world.ids()[writer]);
         let applied = member.propose(put("k", "v")).await.unwrap();
         let rows = member.log(almadia_command::LogIndex(1), 0).await.unwrap().rows;
-        let is_raise = |description: &str| description.starts_with("raise the cluster version to 7");
+        let is_raise = |description: &str| description.starts_with("raise the cluster version to 8");
         let raise = rows.iter().find(|row| is_raise(&row.description)).unwrap();
         assert!(raise.index < applied.index, "{rows:?}");
     }
@@ -60,7 +61,7 @@ async fn unreachable_member_blocks_upgrade_but_not_writes() {
         (2, format!("member m{} is not reachable", ids[2]))
     );
     world.start(ids[2]).await;
-    assert_eq!(settled(&world).await, (7, String::new()));
+    assert_eq!(settled(&world).await, (LATEST, String::new()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,7 +81,7 @@ async fn learner_blocks_upgrade_before_and_after_start() {
     let reason = format!("member m{learner} has --max-cluster-version 2");
     assert_eq!(settled(&world).await, (2, reason));
     restart(&world, learner).await;
-    assert_eq!(settled(&world).await.0, 7);
+    assert_eq!(settled(&world).await.0, LATEST);
 }
 
 #[tokio::test(start_paused = true)]
@@ -95,14 +96,14 @@ async fn enabled_downgrade_blocks_upgrade() {
     let (version, reason) = settled(&world).await;
     assert!(version == 2 && reason.contains("downgrade"), "{version} {reason}");
     member.propose(downgrade("")).await.unwrap();
-    assert_eq!(settled(&world).await.0, 7);
+    assert_eq!(settled(&world).await.0, LATEST);
 }
 
 #[tokio::test(start_paused = true)]
 async fn version_limit_has_no_effect_after_upgrade() {
     let world = TestCluster::new(3);
     world.start_all().await;
-    assert_eq!(settled(&world).await.0, 7);
+    assert_eq!(settled(&world).await.0, LATEST);
     let late = world.ids()[0];
     world.hold_version(late);
     let member = restart(&world, late).await;
@@ -122,7 +123,7 @@ async fn handshake_rejects_older_release_after_upgrade() {
     let ours = || world.peer_identity(own).hello(MemberId(0), "", lane);
     assert_eq!(check(&ours(), &earlier), Ok(()));
     restart(&world, holder).await;
-    assert_eq!(settled(&world).await.0, 7);
+    assert_eq!(settled(&world).await.0, LATEST);
     for result in [check(&ours(), &earlier), check(&earlier, &ours())] {
         assert!(matches!(result, Err(HelloRefusal::Version { .. })), "{result:?}");
     }
@@ -155,5 +156,5 @@ async fn concurrent_member_add_never_precedes_upgrade_in_log() {
             "{rows:?}"
         );
     }
-    assert!(versions.contains(&7), "{versions:?}");
+    assert!(versions.contains(&LATEST), "{versions:?}");
 }

@@ -17,6 +17,7 @@ mod disk_full;
 mod erasure;
 mod eviction;
 mod fairness;
+mod follower_commit;
 mod health;
 mod leader_lease;
 mod leaderless;

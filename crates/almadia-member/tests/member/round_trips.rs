@@ -45,13 +45,15 @@ where
 #[tokio::test(start_paused = true)]
 async fn write_does_not_wait_for_earlier_rounds() {
     let (world, leader, others) = cluster(3, ROUND_TRIP).await;
+    // The leader measures the round trip before it lets followers commit.
+    sleep(Duration::from_secs(2)).await;
     let write = |member: Member| async move { drop(member.propose(put("k", "v")).await.unwrap()) };
     let (at_leader, at_follower) = tokio::join!(
         slowest(world.member(leader), write),
         slowest(world.member(others[0]), write)
     );
     assert!((1.0..1.3).contains(&at_leader), "{at_leader}");
-    assert!((2.0..2.3).contains(&at_follower), "{at_follower}");
+    assert!((1.0..1.3).contains(&at_follower), "{at_follower}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -585,7 +585,7 @@ fn invalid_value_error_names_its_flag() {
         ("--max-batch-delay 1s", "--max-batch-delay"),
         ("--max-batch-delay soon", "--max-batch-delay"),
         ("--max-cluster-version 1", "--max-cluster-version"),
-        ("--max-cluster-version 8", "--max-cluster-version"),
+        ("--max-cluster-version 9", "--max-cluster-version"),
         ("--max-cluster-version 3.5", "--max-cluster-version"),
     ] {
         complaint(line, flag);

@@ -250,7 +250,8 @@ const RAFT_AND_MEMBERSHIP: &[Setting] = &[
         "max-batch-delay",
         "DURATION",
         "Longest time that clients that write in a loop wait for each other to share a disk sync, on their member \
-         and again on the leader. At most 50ms. 0 disables the wait, which lowers their throughput",
+         and again on the leader. They do not wait while a round trip and a sync take half as long. At most 50ms. \
+         0 disables the wait, which lowers their throughput",
     )
     .defaults_to("4ms"),
     Almadia.flag(
