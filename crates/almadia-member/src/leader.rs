@@ -3,7 +3,9 @@
 //! The requests use the forward lane. Their types are defined here, and the modules that own the state handle them.
 //! Every request is self-contained and idempotent.
 
-use crate::access::leader_check::{AuthVersion, EncodedAuthTable, RenewalCheck, confirmed_view};
+use crate::access::leader_check::{
+    AuthVersion, EncodedAuthTable, RenewalCheck, RenewalCondition, confirmed_view,
+};
 use crate::corruption_check::{self, HashChecker};
 use crate::forward::client;
 use crate::leases::{Lessor, TtlLookup};
@@ -29,7 +31,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(10);
 pub struct LeaderRequest {
     #[prost(
         oneof = "LeaderRequestKind",
-        tags = "2, 3, 4, 10, 11, 20, 21, 30, 31, 32, 33, 34, 35, 40, 41, 42, 50, 60"
+        tags = "2, 3, 4, 5, 10, 11, 20, 21, 30, 31, 32, 33, 34, 35, 40, 41, 42, 50, 60"
     )]
     pub kind: Option<LeaderRequestKind>,
 }
@@ -46,6 +48,9 @@ pub enum LeaderRequestKind {
     /// List up to [`LEASES_MAX`] leases in order of expiry, starting at the given offset.
     #[prost(uint64, tag = "4")]
     LeasesByExpiry(u64),
+    /// Renew these leases, each only if its condition holds. Requires cluster version 8.
+    #[prost(message, tag = "5")]
+    KeepAliveIf(Renewals),
     /// Change the membership.
     #[prost(message, tag = "10")]
     Membership(ChangeRequest),
@@ -124,10 +129,42 @@ pub struct LeaseIds {
     pub leases: Vec<i64>,
 }
 
+impl LeaseIds {
+    /// Returns renewals that the sender has authorized.
+    fn renewals(self) -> Vec<Renewal> {
+        Vec::from_iter(self.leases.into_iter().map(|lease| Renewal {
+            lease,
+            condition: None,
+        }))
+    }
+}
+
+/// A batch of lease renewals.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Renewals {
+    #[prost(message, repeated, tag = "1")]
+    pub renewals: Vec<Renewal>,
+}
+
+/// A lease to renew, and what the leader must check first, unless the sender has authorized the renewal.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Renewal {
+    #[prost(sfixed64, tag = "1")]
+    pub lease: i64,
+    #[prost(message, optional, tag = "2")]
+    pub condition: Option<RenewalCondition>,
+}
+
+/// In [`KeepAliveResults`]: the leader must apply an entry first, so the caller must retry.
+pub const RENEWAL_PENDING: i64 = -1;
+
+/// In [`KeepAliveResults`]: the renewal's condition does not hold.
+pub const RENEWAL_DECLINED: i64 = -2;
+
 /// The results of a batch of lease renewals, in request order.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct KeepAliveResults {
-    /// The granted TTLs in seconds. 0 means that the lease does not exist, and -1 that the caller must retry.
+    /// The granted TTLs in seconds. 0 means that the lease does not exist.
     #[prost(int64, repeated, tag = "1")]
     pub ttls: Vec<i64>,
 }
@@ -329,21 +366,14 @@ impl LeaderService {
             LeaderRequestKind::ChangeSetting(change) => {
                 LeaderResponseKind::SettingChanged(self.settings.answer(*change).await?)
             }
-            LeaderRequestKind::KeepAlive(LeaseIds { leases }) => {
-                let ttls = self.lessor.keep_alive(&leases).await?;
-                LeaderResponseKind::KeptAlive(KeepAliveResults { ttls })
+            LeaderRequestKind::KeepAlive(leases) => {
+                LeaderResponseKind::KeptAlive(self.lessor.keep_alive(&leases.renewals()).await?)
+            }
+            LeaderRequestKind::KeepAliveIf(Renewals { renewals }) => {
+                LeaderResponseKind::KeptAlive(self.lessor.keep_alive(&renewals).await?)
             }
             LeaderRequestKind::LeaseTimeLeft(lease) => {
-                let (granted, left) = match self.lessor.time_left(LeaseId(lease)).await {
-                    TtlLookup::Found { granted_s, remaining } => (granted_s, remaining),
-                    TtlLookup::NotFound => (0, Duration::ZERO),
-                    TtlLookup::NotLeader => return None,
-                };
-                let remaining_ms = i64::try_from(left.as_millis()).unwrap_or(i64::MAX);
-                LeaderResponseKind::LeaseTimeLeft(LeaseTtl {
-                    granted,
-                    remaining_ms,
-                })
+                LeaderResponseKind::LeaseTimeLeft(self.time_left(LeaseId(lease)).await?)
             }
             LeaderRequestKind::LeasesByExpiry(without) => {
                 let leases = self.lessor.by_expiry().await?;
@@ -354,6 +384,19 @@ impl LeaderService {
             }
         };
         Some(LeaderResponse { kind: Some(kind) })
+    }
+
+    async fn time_left(&self, lease: LeaseId) -> Option<LeaseTtl> {
+        let (granted, left) = match self.lessor.time_left(lease).await {
+            TtlLookup::Found { granted_s, remaining } => (granted_s, remaining),
+            TtlLookup::NotFound => (0, Duration::ZERO),
+            TtlLookup::NotLeader => return None,
+        };
+        let remaining_ms = i64::try_from(left.as_millis()).unwrap_or(i64::MAX);
+        Some(LeaseTtl {
+            granted,
+            remaining_ms,
+        })
     }
 }
 

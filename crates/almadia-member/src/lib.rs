@@ -66,7 +66,8 @@ pub use start::MemberOptions;
 /// Items for Almadia's own crates, without a compatibility promise.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::access::leader_check::is_administrator;
+    pub use crate::access::leader_check::{RenewalCondition, is_administrator, renewal_condition};
+    pub use crate::leases::keep_lease_alive_if;
     pub use crate::membership::change_client::{MembershipChange, change_membership};
     pub use crate::metrics::{MemberLoad, load};
     pub use crate::overview::inspection::{dial_cause, test_data_files};

@@ -1,11 +1,41 @@
-//! Decides how long a batch of writes or reads waits for the previous one.
+//! Decides how long a batch of writes, reads or renewals waits for the previous one.
 //!
 //! Most costs are per batch, so requests that arrive while one batch is in flight form the next. Batches grow with
 //! concurrency, and a single client never waits. With high network or disk latency, this would add a full round to each
 //! request, so slow batches are pipelined instead.
 
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
+
+/// Time after which the next round may overlap a slow one. It grows with each round in flight, to spread rounds over a
+/// long round trip.
+const OVERLAP_AFTER: Duration = Duration::from_micros(500);
+
+/// Maximum number of rounds in flight. At this limit, the next round waits for one of them.
+const ROUNDS_MAX: usize = 16;
+
+/// Runs rounds of requests to the leader one after another, or overlaps them while they are slow.
+#[derive(Debug, Default)]
+pub(crate) struct OverlappingRounds {
+    overlap: BatchOverlap,
+    slow_rounds: JoinSet<()>,
+}
+
+impl OverlappingRounds {
+    /// Starts a round, and returns when the next one may start.
+    pub(crate) async fn run(&mut self, round: impl Future<Output = ()> + Send + 'static) {
+        let mut round = Box::pin(round);
+        let limit = OVERLAP_AFTER * (1 + self.slow_rounds.len() as u32);
+        if !self.overlap.wait(limit, &mut round).await {
+            self.slow_rounds.spawn(round);
+        }
+        while self.slow_rounds.try_join_next().is_some() {}
+        if self.slow_rounds.len() >= ROUNDS_MAX {
+            self.slow_rounds.join_next().await;
+        }
+    }
+}
 
 /// Tracks whether the batches of one queue should overlap.
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use crate::apply_events::AppliedUpdates;
 use crate::corruption_check::Quarantine;
 use crate::forward::client::ForwardMessage;
 use crate::member::ReadError;
-use crate::overlap::BatchOverlap;
+use crate::overlap::OverlappingRounds;
 use crate::waiters::ProposalWaiters;
 use almadia_command::LogIndex;
 use almadia_command::planted::Mutant;
@@ -22,18 +22,10 @@ use pending::{PendingReads, Watermark};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Delay after a failed confirmation. A leader without a quorum fails immediately, which would cause a busy loop.
 const RETRY_DELAY: Duration = Duration::from_millis(10);
-
-/// Time after which the next round may overlap a slow one. It grows with each round in flight, to spread rounds over a
-/// long round trip.
-const OVERLAP_AFTER: Duration = Duration::from_micros(500);
-
-/// Maximum number of rounds in flight.
-const ROUNDS_MAX: usize = 16;
 
 /// The result of one request for a read index.
 enum ReadIndexResult {
@@ -202,8 +194,7 @@ impl ReadIndexTask {
     }
 
     async fn run_rounds(self: &Arc<Self>, mut wake: mpsc::Receiver<()>) {
-        let (mut overlap, mut slow_rounds) = (BatchOverlap::default(), JoinSet::new());
-        let mut is_busy = false;
+        let (mut rounds, mut is_busy) = (OverlappingRounds::default(), false);
         while wake.recv().await.is_some() {
             if is_busy {
                 // The first read wakes this task ahead of the requests that have arrived with it.
@@ -211,16 +202,8 @@ impl ReadIndexTask {
             }
             let (task, (reads, count)) = (self.clone(), self.pending.begin_round());
             is_busy = count > 1;
-            let mut round =
-                Box::pin(async move { task.pending.complete(reads, task.confirm(Some(reads)).await) });
-            let limit = OVERLAP_AFTER * (1 + slow_rounds.len() as u32);
-            if !overlap.wait(limit, &mut round).await {
-                slow_rounds.spawn(round);
-            }
-            while slow_rounds.try_join_next().is_some() {}
-            if slow_rounds.len() >= ROUNDS_MAX {
-                slow_rounds.join_next().await;
-            }
+            let round = async move { task.pending.complete(reads, task.confirm(Some(reads)).await) };
+            rounds.run(round).await;
         }
     }
 

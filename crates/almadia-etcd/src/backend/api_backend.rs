@@ -4,7 +4,7 @@ use super::{ClusterMonitor, Identity};
 use almadia_command::{Entry, LeaseId, LogIndex, MemberId};
 use almadia_member::access::LeaderAuth;
 use almadia_member::backup::{Backup, UnconfirmedSnapshot};
-use almadia_member::internal::{MembershipChange, RequestError, SettingChange};
+use almadia_member::internal::{MembershipChange, RenewalCondition, RequestError, SettingChange};
 use almadia_member::log_dump::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
 use almadia_member::overview::{MemberInspector, ProcessStatsSource};
@@ -59,6 +59,12 @@ pub trait ApiBackend: Send + Sync + 'static {
     fn draw_lease_id(&self) -> LeaseId;
     fn renew_lease_at_once(&self, lease: LeaseId) -> Option<i64>;
     fn keep_lease_alive(&self, lease: LeaseId) -> impl Future<Output = LeaderResult<i64>> + Send;
+    /// See [`almadia_member::internal::keep_lease_alive_if`].
+    fn keep_lease_alive_if(
+        &self,
+        lease: LeaseId,
+        condition: RenewalCondition,
+    ) -> impl Future<Output = LeaderResult<Option<i64>>> + Send;
     fn lease_time_left(&self, lease: LeaseId) -> impl Future<Output = LeaderResult<Option<TimeLeft>>> + Send;
     fn leases_by_expiry(&self) -> impl Future<Output = LeaderResult<Vec<LeaseId>>> + Send;
 

@@ -6,8 +6,8 @@ use almadia_command::{Entry, LeaseId, LogIndex, MemberId};
 use almadia_member::access::LeaderAuth;
 use almadia_member::backup::{Backup, UnconfirmedSnapshot};
 use almadia_member::internal::{
-    MembershipChange, RequestError, SettingChange, change_membership, change_setting, is_history_incomplete,
-    propose,
+    MembershipChange, RenewalCondition, RequestError, SettingChange, change_membership, change_setting,
+    is_history_incomplete, keep_lease_alive_if, propose,
 };
 use almadia_member::log_dump::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
@@ -85,6 +85,14 @@ impl ApiBackend for MemberBackend {
 
     async fn change_setting(&self, change: SettingChange) -> Result<Option<AppliedCommand>, RequestError> {
         change_setting(&self.0, change).await
+    }
+
+    fn keep_lease_alive_if(
+        &self,
+        lease: LeaseId,
+        condition: RenewalCondition,
+    ) -> impl Future<Output = LeaderResult<Option<i64>>> + Send {
+        keep_lease_alive_if(&self.0, lease, condition)
     }
 
     fn request_limit(&self) -> Option<Duration> {

@@ -5,10 +5,11 @@ use crate::backend::{ApiBackend, FaultSwitch, IsolatedPeers, ReadError};
 use crate::error::ApiError;
 use crate::slow::{SlowLog, request_trace};
 use crate::usage::RecentRequests;
-use almadia_command::Actor;
+use almadia_command::{Actor, LeaseId};
 use almadia_member::access::{
     self, AuthorizedView, Credentials, Freshness, LeaderAuth, Permit, Requirement, ViewSource,
 };
+use almadia_member::internal::renewal_condition;
 use almadia_store::{AuthRefusal, RequiredPermission, View};
 use bytes::Bytes;
 use std::pin::pin;
@@ -85,6 +86,22 @@ impl<B: ApiBackend> ServiceContext<B> {
     /// See [`access::authorize_if_open`].
     pub(crate) fn authorize_if_open(&self) -> Option<AuthorizedView> {
         access::authorize_if_open(&TracedSource(self))
+    }
+
+    /// Renews a lease if both this member and the leader find that the caller may. `None` decides nothing.
+    pub(crate) async fn renew_if_permitted(
+        &self,
+        caller: &Caller,
+        lease: LeaseId,
+    ) -> Result<Option<i64>, ApiError> {
+        match renewal_condition(&TracedSource(self), &CallerCredentials(self, caller), lease) {
+            Some(condition) => Ok(self
+                .backend
+                .unchecked
+                .keep_lease_alive_if(lease, condition)
+                .await?),
+            None => Ok(None),
+        }
     }
 
     /// See [`Permit::reauthorize`].

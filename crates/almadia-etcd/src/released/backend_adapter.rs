@@ -9,7 +9,9 @@ use crate::error::ApiError;
 use almadia_command::{Entry, LeaseId, LogIndex, MemberId};
 use almadia_member::access::LeaderAuth;
 use almadia_member::backup::{Backup, UnconfirmedSnapshot};
-use almadia_member::internal::{MembershipChange, RequestError, SettingChange, is_administrator};
+use almadia_member::internal::{
+    MembershipChange, RenewalCondition, RequestError, SettingChange, is_administrator,
+};
 use almadia_member::log_dump::LogPage;
 use almadia_member::membership::reconcile::ClusterStatus;
 use almadia_member::overview::{MemberInspector, ProcessStatsSource};
@@ -88,6 +90,11 @@ impl<B: Backend> ApiBackend for B {
         fn add_to_reports(&self, figures: ProcessStatsSource);
         fn cluster_monitor(&self) -> Box<dyn ClusterMonitor>;
         fn inspector(&self) -> Option<MemberInspector>;
+    }
+
+    /// The released traits cannot check a condition on the leader, so the caller checks the permission itself.
+    async fn keep_lease_alive_if(&self, _: LeaseId, _: RenewalCondition) -> LeaderResult<Option<i64>> {
+        Ok(None)
     }
 
     fn cluster_status(&self) -> impl Future<Output = LeaderResult<ClusterStatus>> + Send {

@@ -307,27 +307,27 @@ impl<B: ApiBackend> ServiceContext<B> {
         }
     }
 
+    async fn renew_with_auth(&self, caller: &Caller, lease: LeaseId) -> Result<i64, ApiError> {
+        if let Some(ttl) = self.renew_if_permitted(caller, lease).await? {
+            return Ok(ttl);
+        }
+        // Not linearizable: the lease must not expire because this member is slow to apply other commands.
+        let need = RequiredPermission::WriteLease(lease);
+        let permit = self.permit(caller, Freshness::CurrentAuth, need).await?;
+        Ok(self.backend.keep_lease_alive(&permit, lease).await?)
+    }
+
     /// Renews a lease on behalf of a caller.
     pub(crate) async fn renew(
         &self,
         caller: &Caller,
         lease: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, ApiError> {
-        let open = self.authorize_if_open().map(AuthorizedView::into_permit);
-        let permit = match open {
-            Some(permit) => permit,
-            // Not linearizable: the lease must not expire because this member is slow to apply other commands.
-            None => {
-                self.permit(
-                    caller,
-                    Freshness::CurrentAuth,
-                    RequiredPermission::WriteLease(LeaseId(lease)),
-                )
-                .await?
-            }
-        };
         // The member enforces the timeout. A second timer would cost more than the renewal itself.
-        let ttl = self.backend.keep_lease_alive(&permit, LeaseId(lease)).await?;
+        let ttl = match self.authorize_if_open().map(AuthorizedView::into_permit) {
+            Some(permit) => self.backend.keep_lease_alive(&permit, LeaseId(lease)).await?,
+            None => self.renew_with_auth(caller, LeaseId(lease)).await?,
+        };
         self.note_renewal(caller, ttl);
         // The header is read afterwards, because right after a start the renewal waits for recovery.
         Ok(pb::LeaseKeepAliveResponse {

@@ -3,7 +3,7 @@
 //! Otherwise any change of users would make lease renewals wait for this member's disk.
 
 use super::auth_state::LEADER_TIMEOUT;
-use super::leader_check::{AuthVersion, RenewalCheck};
+use super::leader_check::{AuthVersion, RenewalCheck, RenewalCondition};
 use super::{Credentials, Permit};
 use crate::leader::{LeaderRequestKind, LeaderResponseKind};
 use crate::member::{Member, ReadError};
@@ -70,6 +70,11 @@ impl Member {
             member: self.clone(),
             table,
         }))
+    }
+
+    /// Whether a leader has sent newer users and roles than `condition` is based on. They apply even without a leader.
+    pub(crate) fn is_outdated(&self, condition: &RenewalCondition) -> bool {
+        AuthVersion::of(&self.inner.auth_state.leader_auth.table.borrow()) > condition.auth
     }
 
     /// Returns whether this member's table, or the fetched one, is now no more permissive than `version`.

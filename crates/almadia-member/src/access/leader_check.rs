@@ -1,6 +1,7 @@
 //! Checks access on the leader, because a follower's auth state may be stale.
 
-use almadia_command::{Actor, Author, Cause, LeaseId};
+use super::{Credentials, ViewSource};
+use almadia_command::{Actor, Author, Cause, ClusterVersion, LeaseId};
 use almadia_consensus::Consensus;
 use almadia_store::{AuthTable, RequiredPermission, View};
 use bytes::Bytes;
@@ -74,14 +75,51 @@ pub struct RenewalCheck {
 
 impl RenewalCheck {
     pub(crate) fn passes(self, view: &View) -> bool {
-        let actor = Actor {
-            user: self.user,
-            auth_revision: view.auth().revision(),
-            internal: false,
-        };
-        view.permits(Some(&actor), RequiredPermission::WriteLease(LeaseId(self.lease)))
-            .is_ok()
+        may_renew(view, self.user, LeaseId(self.lease))
     }
+}
+
+/// The user that a member has authenticated for a renewal, and the users and roles with which it did so.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RenewalCondition {
+    #[prost(string, tag = "1")]
+    user: String,
+    #[prost(message, required, tag = "2")]
+    pub(super) auth: AuthVersion,
+}
+
+impl RenewalCondition {
+    /// Whether the user's credentials are still valid in `view`, and allow the renewal there.
+    pub(crate) fn holds(&self, view: &View, lease: LeaseId) -> bool {
+        self.auth == AuthVersion::of(view.auth()) && may_renew(view, self.user.clone(), lease)
+    }
+}
+
+/// Checks a renewal in this member's view, which may lag, and returns what the leader must confirm before it renews.
+/// Returns `None` if the caller needs [`authorize`](super::authorize) instead.
+pub fn renewal_condition(
+    source: &impl ViewSource,
+    credentials: &impl Credentials,
+    lease: LeaseId,
+) -> Option<RenewalCondition> {
+    let view = source.knows_auth_state().then(|| source.view())?;
+    let actor = credentials.actor(&view).ok()??;
+    view.permits(Some(&actor), RequiredPermission::WriteLease(lease))
+        .ok()?;
+    (view.cluster_version() >= ClusterVersion::FOLLOWER_COMMIT).then(|| RenewalCondition {
+        user: actor.user,
+        auth: AuthVersion::of(view.auth()),
+    })
+}
+
+fn may_renew(view: &View, user: String, lease: LeaseId) -> bool {
+    let actor = Actor {
+        user,
+        auth_revision: view.auth().revision(),
+        internal: false,
+    };
+    view.permits(Some(&actor), RequiredPermission::WriteLease(lease))
+        .is_ok()
 }
 
 /// Returns a view that includes every entry committed before the call, or `None` if this member is not the leader.

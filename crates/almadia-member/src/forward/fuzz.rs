@@ -7,9 +7,10 @@ use super::wire::{
     ForwardReply, ForwardRequest, NumberedMessage, Propose, ReadIndex, RejectedTickets, ToFollower, ToLeader,
     WireProposal, decode, encode,
 };
+use crate::access::leader_check::RenewalCondition;
 use crate::leader::{
     KeepAliveResults, LeaderRequest, LeaderRequestKind, LeaderResponse, LeaderResponseKind, LeaseIds,
-    StateHash,
+    Renewal, Renewals, StateHash,
 };
 use almadia_command::{MemberId, Proposal, Ticket};
 use bytes::Bytes;
@@ -33,6 +34,12 @@ fn requests() -> Vec<Bytes> {
     };
     let questions = [
         LeaderRequestKind::KeepAlive(LeaseIds { leases: vec![5, 6] }),
+        LeaderRequestKind::KeepAliveIf(Renewals {
+            renewals: vec![Renewal {
+                lease: 5,
+                condition: Some(RenewalCondition::default()),
+            }],
+        }),
         LeaderRequestKind::CompareState(hash),
         LeaderRequestKind::ClusterStatus(true),
     ];

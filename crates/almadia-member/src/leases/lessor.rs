@@ -6,6 +6,7 @@
 
 use super::clock::{CONFIRM_INTERVAL, LeaseClock};
 use super::timers::{LeaseTimers, RenewalOutcome};
+use crate::leader::{KeepAliveResults, RENEWAL_DECLINED, RENEWAL_PENDING, Renewal};
 use crate::proposer::ProposalQueue;
 use crate::reads::{ApplyWaitResult, wait_until_applied};
 use crate::request_error::RequestError;
@@ -100,30 +101,37 @@ impl Lessor {
         lessor
     }
 
-    /// Renews leases. Returns their TTLs in seconds (0: not found, -1: retry), or `None` if leadership is unconfirmed.
-    pub(crate) async fn keep_alive(&self, leases: &[i64]) -> Option<Vec<i64>> {
+    /// Renews leases. Returns `None` if leadership is unconfirmed.
+    pub(crate) async fn keep_alive(&self, renewals: &[Renewal]) -> Option<KeepAliveResults> {
         if !self.is_confirmed() && !Mutant::KeepAliveUnconfirmed.is_planted() {
-            // The holder has done its part, even if it gives up before the response. Extending a lease is always safe.
+            // An authorized holder has done its part, even if it gives up before the response. Extending a lease is always safe.
             if !Mutant::LeaseTimePassesInOutage.is_planted() {
-                self.renew(leases);
+                self.renew(renewals.iter().filter(|renewal| renewal.condition.is_none()));
             }
             self.confirm().await?;
         }
-        self.renew(leases)
+        self.renew(renewals.iter()).map(|ttls| KeepAliveResults { ttls })
     }
 
-    fn renew(&self, leases: &[i64]) -> Option<Vec<i64>> {
-        let (ttls, has_pending) = self.with_timers(|timers, now| {
-            let renewals = leases.iter().map(|lease| timers.renew(LeaseId(*lease), now));
-            let renewals: Vec<RenewalOutcome> = renewals.collect();
-            let seconds = renewals.iter().map(|renewal| match renewal {
-                RenewalOutcome::Renewed(ttl) => *ttl,
-                RenewalOutcome::Unknown => 0,
-                RenewalOutcome::Pending => -1,
-            });
-            (seconds.collect(), renewals.contains(&RenewalOutcome::Pending))
+    fn renew<'a>(&self, renewals: impl Iterator<Item = &'a Renewal>) -> Option<Vec<i64>> {
+        let view = self.inner.consensus.view();
+        let ttls = self.with_timers(|timers, now| {
+            Vec::from_iter(renewals.map(|Renewal { lease, condition }| {
+                let lease = LeaseId(*lease);
+                if condition
+                    .as_ref()
+                    .is_some_and(|condition| !condition.holds(&view, lease))
+                {
+                    return RENEWAL_DECLINED;
+                }
+                match timers.renew(lease, now) {
+                    RenewalOutcome::Renewed(ttl) => ttl,
+                    RenewalOutcome::Unknown => 0,
+                    RenewalOutcome::Pending => RENEWAL_PENDING,
+                }
+            }))
         })?;
-        if has_pending {
+        if ttls.contains(&RENEWAL_PENDING) {
             self.inner.work_due.notify_one();
         }
         Some(ttls)

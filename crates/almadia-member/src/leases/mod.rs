@@ -14,9 +14,10 @@ mod timers;
 #[cfg(test)]
 mod timers_tests;
 
+use crate::access::leader_check::RenewalCondition;
 use crate::leader::{
     LEASES_MAX, LeaderClient, LeaderRequest, LeaderRequestError, LeaderRequestKind, LeaderResponseKind,
-    LeaseIds,
+    LeaseIds, Renewal,
 };
 use crate::member::Member;
 use almadia_command::{LeaseId, MemberId};
@@ -72,13 +73,14 @@ impl LeaseClient {
         self.leader_client.leader_service.renew_at_once(lease)
     }
 
-    async fn keep_alive(&self, lease: LeaseId) -> Result<i64, LeaderRequestError> {
+    async fn keep_alive(&self, renewal: Renewal) -> Result<Option<i64>, LeaderRequestError> {
         loop {
             let (tx, rx) = oneshot::channel();
-            let queued = self.renewals.send((lease, tx)).await;
+            let queued = self.renewals.send((renewal.clone(), tx)).await;
             queued.map_err(|_| LeaderRequestError::Stopped)?;
             match rx.await.map_err(|_| LeaderRequestError::Stopped)? {
-                RenewalResult::Ttl(ttl) => return Ok(ttl),
+                RenewalResult::Ttl(ttl) => return Ok(Some(ttl)),
+                RenewalResult::Declined => return Ok(None),
                 RenewalResult::Pending => tokio::time::sleep(RENEWAL_RETRY_DELAY).await,
                 RenewalResult::Failed(error) => return Err(error),
             }
@@ -96,8 +98,19 @@ impl Member {
         if let Some(ttl) = self.renew_lease_at_once(lease) {
             return Ok(ttl);
         }
-        let leases = &self.inner.leases;
-        let kept = tokio::time::timeout(leases.request_limit, leases.keep_alive(lease)).await;
+        // The leader declines only a renewal that has a condition.
+        self.renew_on_leader(lease, None)
+            .await?
+            .ok_or(LeaderRequestError::TimedOut)
+    }
+
+    async fn renew_on_leader(
+        &self,
+        LeaseId(lease): LeaseId,
+        condition: Option<RenewalCondition>,
+    ) -> Result<Option<i64>, LeaderRequestError> {
+        let (leases, renewal) = (&self.inner.leases, Renewal { lease, condition });
+        let kept = tokio::time::timeout(leases.request_limit, leases.keep_alive(renewal)).await;
         let kept = kept.unwrap_or(Err(LeaderRequestError::TimedOut))?;
         self.wait_for_recovery().await?;
         Ok(kept)
@@ -168,6 +181,22 @@ impl Member {
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
         let drawn = mixed(self.inner.leases.ids.fetch_add(STEP, Ordering::Relaxed));
         LeaseId((drawn >> 1).max(1) as i64)
+    }
+}
+
+/// Like [`Member::keep_lease_alive`], but the leader renews only if `condition` holds in its own view, and the result
+/// is `None` otherwise. That saves the round trip of a separate check.
+///
+/// # Errors
+/// [`LeaderRequestError`], in which case the lease may or may not have been renewed.
+pub async fn keep_lease_alive_if(
+    member: &Member,
+    lease: LeaseId,
+    condition: RenewalCondition,
+) -> Result<Option<i64>, LeaderRequestError> {
+    match member.is_outdated(&condition) {
+        true => Ok(None),
+        false => member.renew_on_leader(lease, Some(condition)).await,
     }
 }
 

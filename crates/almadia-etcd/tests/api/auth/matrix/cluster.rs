@@ -33,7 +33,12 @@ pub struct Tokens {
 impl Cluster {
     /// Starts the cluster with authentication disabled.
     pub async fn start() -> Self {
+        Self::with_round_trip(Duration::ZERO).await
+    }
+
+    pub async fn with_round_trip(round_trip: Duration) -> Self {
         let world = TestCluster::new(3);
+        world.set_round_trip(round_trip);
         world.start_all().await;
         let leader = world.member(world.leader().await);
         let follower = world.ids().into_iter().find(|id| *id != leader.id()).unwrap();
