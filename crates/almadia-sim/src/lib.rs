@@ -10,6 +10,7 @@
 mod amplification;
 pub mod checks;
 pub mod clients;
+mod distance;
 pub mod faults;
 mod features;
 pub mod history;

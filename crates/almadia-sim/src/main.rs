@@ -16,7 +16,7 @@ const USAGE: &str = "usage: cargo sim [options]
 
   --seeds N         run N seeds (default 200), from --from on
   --from N          the first seed (default 1); the million seeds from 1000000000000 are amplifying histories,
-                    and those from 2000000000000 are pairs with a witness
+                    those from 2000000000000 are pairs with a witness, and those from 3000000000000 are distant members
   --seconds N       the seconds of fault injection in each run (default 360)
   --seed N          run one seed
   --trace           with --seed: print its timeline

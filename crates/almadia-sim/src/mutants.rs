@@ -100,8 +100,12 @@ pub fn catch(bug: impl Into<Mutant>, replay: bool, from: u64, tries: u64) -> Opt
     /// Seeds at this distance have the same kind of faults and the same theme.
     const KIND_PERIOD: u64 = 40;
     let bug = bug.into();
-    // No other kind of run has the small budgets, or the witness, that such a bug needs.
-    let special = [crate::amplification::SEEDS, crate::pair::SEEDS];
+    // No other kind of run has the small budgets, the witness or the delays that such a bug needs.
+    let special = [
+        crate::amplification::SEEDS,
+        crate::pair::SEEDS,
+        crate::distance::SEEDS,
+    ];
     let (replayed, from) = match recorded(bug.name()) {
         Some(MutantRun::Seed(seed)) => {
             let similar = (0..=tries).map(|step| MutantRun::Seed(seed + step * KIND_PERIOD));

@@ -7,6 +7,7 @@ use crate::amplification;
 use crate::checks::cluster::{Failure, Observer};
 use crate::checks::{Check, LeaseBounds, check_all};
 use crate::clients::{Clients, WorkloadConfig};
+use crate::distance::{self, UnevenDelays};
 use crate::faults::stress::StressScheduler;
 use crate::faults::{self, Applier, ScheduledFault};
 use crate::history::{Call, History, Outcome, PutRequest, Request, range_of};
@@ -83,6 +84,9 @@ impl Plan {
         }
         if pair::SEEDS.contains(&seed) {
             return pair::draw_plan(seed, until_ms);
+        }
+        if distance::SEEDS.contains(&seed) {
+            return distance::draw_plan(seed, until_ms);
         }
         if SETS.contains(&(seed % ROUND)) {
             return Self::draw_for_set(seed, until_ms);
@@ -198,6 +202,7 @@ struct SimulationRun {
     applier: Applier,
     stress: StressScheduler,
     witness_faults: WitnessFaults,
+    uneven_delays: Option<UnevenDelays>,
     observer: Observer,
     /// Final target size of a self-managed cluster.
     last_size: u32,
@@ -267,6 +272,7 @@ fn simulate(plan: &Plan, trace: Trace) -> (Report, WaiverTimes) {
         applier,
         stress: StressScheduler::new(plan.seed, plan.until_ms),
         witness_faults: WitnessFaults::new(plan.seed, plan.until_ms),
+        uneven_delays: UnevenDelays::of(plan),
         observer: Observer::new(plan.is_set),
         last_size: *rng.pick(&[1, 3, 5]),
         failures: Vec::new(),
@@ -290,7 +296,14 @@ impl SimulationRun {
         if let Some(kind) = self.stress.turn(&mut self.world, &mut self.clients) {
             *self.applier.done.entry(kind).or_default() += 1;
         }
-        if self.applier.last_fault_ms() == Some(self.world.now_ms()) || !self.applier.is_idle() {
+        let has_new_delays = self
+            .uneven_delays
+            .as_mut()
+            .is_some_and(|delays| delays.turn(&self.world));
+        if has_new_delays
+            || self.applier.last_fault_ms() == Some(self.world.now_ms())
+            || !self.applier.is_idle()
+        {
             self.observer.note_disturbance();
         }
         let events = self.world.step();

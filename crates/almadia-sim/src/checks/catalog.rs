@@ -31,6 +31,7 @@ macro_rules! checks {
 checks! {
     cluster {
         Acknowledged = "acknowledged",
+        Announcement = "announcement",
         AppliedGoesOn = "applied goes on",
         Available = "available",
         Backup = "backup",

@@ -7,6 +7,7 @@ pub(crate) mod authentication;
 pub mod call;
 pub(crate) mod heavy;
 mod holder;
+mod hopper;
 mod intruder;
 mod locker;
 mod quota_admin;
@@ -209,6 +210,9 @@ impl Clients {
         if world.features.has_retention {
             let rng = SeededRng::new(seed, "retention");
             tasks.push(runtime.spawn(retention_admin::administer(common.clone(), rng)));
+        }
+        if crate::distance::SEEDS.contains(&seed) {
+            tasks.push(runtime.spawn(hopper::hop_on(common.clone(), SeededRng::new(seed, "hopper"))));
         }
         if manner.has_saver {
             tasks.push(runtime.spawn(saver::save_on(common.clone(), SeededRng::new(seed, "saver"))));

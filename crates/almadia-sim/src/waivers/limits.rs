@@ -1,7 +1,7 @@
 //! Defines each waiver together with the share of a batch's time that it may cover.
 
 use super::WaiverTimes;
-use crate::{amplification, pair};
+use crate::{amplification, distance, pair};
 use serde::{Deserialize, Serialize};
 
 /// The minimum number of takeovers that 100 runs of pairs must demand. Those of CI demand 175.
@@ -27,7 +27,11 @@ macro_rules! waivers {
                 let limits = match self {
                     $(Self::$name => const { reachable($limits) },)*
                 };
-                limits[usize::from(kind == RunKind::Pair)]
+                match (self, kind) {
+                    // Their delays are a network fault for the whole fault phase.
+                    (Self::NetworkFault | Self::LateExpiry, RunKind::Distant) => 95.0,
+                    _ => limits[usize::from(kind == RunKind::Pair)],
+                }
             }
         }
     };
@@ -76,6 +80,7 @@ pub(super) enum RunKind {
     Ordinary,
     Pair,
     Amplifying,
+    Distant,
 }
 
 impl RunKind {
@@ -84,6 +89,8 @@ impl RunKind {
             Self::Pair
         } else if amplification::SEEDS.contains(&seed) {
             Self::Amplifying
+        } else if distance::SEEDS.contains(&seed) {
+            Self::Distant
         } else {
             Self::Ordinary
         }
@@ -93,7 +100,7 @@ impl RunKind {
     fn reference_batch(self) -> (u64, u64) {
         match self {
             Self::Ordinary => (40, 320_000),
-            Self::Pair => (100, 30_000),
+            Self::Pair | Self::Distant => (100, 30_000),
             Self::Amplifying => (52, 60_000),
         }
     }

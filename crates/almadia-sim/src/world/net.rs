@@ -9,7 +9,8 @@ pub use dial::SimDialer;
 
 use crate::rng::SeededRng;
 use crate::trace::Trace;
-use almadia_command::{MemberId, Term};
+use almadia_command::{LogIndex, MemberId, Term};
+use almadia_consensus::internal::announced_position;
 use almadia_consensus::{Lane, PIPE_FRAMES_MAX, brings_own_term, vote_given, vote_question};
 use almadia_member::node::{PeerAcceptor, PeerIdentity};
 use bytes::Bytes;
@@ -33,6 +34,9 @@ const LOOK: Duration = Duration::from_millis(20);
 
 /// Zero-based index of a machine.
 pub type HostIndex = usize;
+
+/// The additional delay in milliseconds, by sender, receiver and lane.
+pub(crate) type LinkDelays = BTreeMap<(HostIndex, HostIndex, Lane), u64>;
 
 /// Latency and loss parameters of the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +82,7 @@ struct NetworkState {
     network_conditions: NetworkConditions,
     /// The bandwidth of each connection that carries entries or snapshots.
     bytes_per_ms: Option<u64>,
+    link_delays: LinkDelays,
     doors: BTreeMap<HostIndex, SimListener>,
     /// Maps (dialer, pod ordinal) to the resolved machine. Names are resolved on each dial and may be stale.
     names: BTreeMap<(HostIndex, u32), HostIndex>,
@@ -90,6 +95,7 @@ struct NetworkState {
     pumps: Vec<ForwardingTask>,
     frames: u64,
     given: Vec<GrantedVote>,
+    announcements: Vec<SentAnnouncement>,
     /// Number of disk replacements per machine.
     disks: BTreeMap<HostIndex, u64>,
 }
@@ -132,6 +138,16 @@ pub struct GrantedVote {
     pub member: MemberId,
 }
 
+/// A position up to which a leader on this machine has let a follower commit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SentAnnouncement {
+    pub(crate) host: HostIndex,
+    pub(crate) leader: MemberId,
+    pub(crate) follower: MemberId,
+    pub(crate) index: LogIndex,
+    pub(crate) term: Term,
+}
+
 /// IDs of the vote requests sent over one connection, for matching responses.
 type PendingVoteRequests = Arc<Mutex<BTreeSet<u64>>>;
 
@@ -156,6 +172,7 @@ impl Net {
             rng,
             network_conditions: NetworkConditions::default(),
             bytes_per_ms: None,
+            link_delays: LinkDelays::new(),
             doors: BTreeMap::new(),
             names: BTreeMap::new(),
             silent: BTreeSet::new(),
@@ -164,6 +181,7 @@ impl Net {
             pumps: Vec::new(),
             frames: 0,
             given: Vec::new(),
+            announcements: Vec::new(),
             disks: BTreeMap::new(),
         };
         Self {
@@ -257,6 +275,7 @@ impl Net {
     pub fn heal(&self) {
         let mut state = self.lock();
         state.cut.clear();
+        state.link_delays.clear();
         state.bytes_per_ms = None;
         state.network_conditions = NetworkConditions::default();
     }
@@ -272,7 +291,12 @@ impl Net {
     }
 
     pub(crate) fn has_normal_latency(&self) -> bool {
-        self.lock().network_conditions == NetworkConditions::default()
+        let state = self.lock();
+        state.network_conditions == NetworkConditions::default() && state.link_delays.is_empty()
+    }
+
+    pub(crate) fn set_link_delays(&self, delays: LinkDelays) {
+        self.lock().link_delays = delays;
     }
 
     pub(crate) fn throttle(&self, bytes_per_ms: Option<u64>) {
@@ -295,7 +319,8 @@ impl Net {
     pub(crate) fn round_trip_ms_max(&self) -> Option<u64> {
         let conditions = self.lock().network_conditions;
         let delivers = conditions.loss_per_mille == 0 && !conditions.holds_own && !self.is_throttled();
-        delivers.then_some(2 * (conditions.delay_ms + conditions.spread_ms))
+        let link_ms = self.lock().link_delays.values().copied().max().unwrap_or(0);
+        delivers.then_some(2 * (conditions.delay_ms + conditions.spread_ms + link_ms))
     }
 
     /// Sets the network conditions.
@@ -330,10 +355,11 @@ impl Net {
     }
 
     /// Returns the delay of the next frame, or `None` if it breaks the connection.
-    fn draw(&self) -> Option<Duration> {
+    fn draw(&self, from: HostIndex, to: HostIndex, lane: Lane) -> Option<Duration> {
         let mut state = self.lock();
         let network_conditions = state.network_conditions;
         let mut ms = network_conditions.delay_ms + state.rng.below(network_conditions.spread_ms + 1);
+        ms += state.link_delays.get(&(from, to, lane)).unwrap_or(&0);
         if network_conditions.loss_per_mille > 0 && state.rng.per_mille(network_conditions.loss_per_mille) {
             if state.rng.per_mille(network_conditions.break_per_mille) {
                 return None;
@@ -353,8 +379,24 @@ impl Net {
         std::mem::take(&mut self.lock().given)
     }
 
-    /// Inspects an outgoing frame for votes.
+    pub(crate) fn take_announcements(&self) -> Vec<SentAnnouncement> {
+        std::mem::take(&mut self.lock().announcements)
+    }
+
+    /// Inspects an outgoing frame for votes and announcements.
     fn overhear(&self, road: &DirectedLink, frame: &Bytes) {
+        if road.lane == Lane::Append
+            && road.is_outward
+            && let Some((index, term)) = announced_position(frame)
+        {
+            self.lock().announcements.push(SentAnnouncement {
+                host: road.from,
+                leader: road.from_member,
+                follower: road.to_member,
+                index,
+                term,
+            });
+        }
         if road.lane != Lane::Control {
             return;
         }
@@ -437,7 +479,7 @@ impl Net {
                 frame = receive.recv(), if room => match frame {
                     Some(frame) => {
                         self.overhear(&way, &frame);
-                        let Some(delay) = self.draw() else {
+                        let Some(delay) = self.draw(from, to, lane) else {
                             self.break_connections(|one, other| (one, other) == (from, to));
                             return;
                         };

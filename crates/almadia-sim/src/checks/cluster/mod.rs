@@ -3,6 +3,7 @@
 //! Unlike a client, the observer can inspect every member's log, vote and state.
 
 mod acknowledged;
+mod announcement;
 mod availability;
 mod bounds;
 mod commit;
@@ -137,6 +138,7 @@ pub struct Observer {
     bounds: bounds::ResourceBoundsChecker,
     renewed_lease: renewed_lease::LeaseRenewalChecker,
     replicated: replicated::ReplicationChecker,
+    announcements: announcement::AnnouncementChecker,
     log_time: log_time::LogTimeChecker,
     events: journal::KnownEvents,
     /// Whether to wait for the first cluster that commits an entry. A pod may lose a cluster that it bootstrapped
@@ -209,6 +211,12 @@ impl Observer {
             );
         }
         self.look_at_time_and_version(world, &observations);
+        if let Err(text) =
+            self.announcements
+                .look(world, &self.committed, self.reference.membership_entries())
+        {
+            self.fail(Check::Announcement, now_ms, text);
+        }
         let (seen, slots) = (&self.seen, &self.slots);
         let own = |machine: usize| slots.voters_of(&seen.get(&machine)?.log);
         let result = self

@@ -93,7 +93,8 @@ impl SimDialer {
         lane: Lane,
     ) -> Result<SimListener, DialError> {
         let (net, began) = (&self.net, Instant::now());
-        let there_and_back = net.draw().unwrap_or_default() + net.draw().unwrap_or_default();
+        let delay = |from, to| net.draw(from, to, lane).unwrap_or_default();
+        let there_and_back = delay(self.host, target) + delay(target, self.host);
         sleep(there_and_back).await;
         while net.is_cut(self.host, target) || net.is_cut(target, self.host) || net.is_silent(target) {
             if began.elapsed() > CONNECT_MAX {
