@@ -441,7 +441,7 @@ impl SimulationRun {
                 self.leader_after_ms = self.leader_after_ms.max(Some(now_ms - quiet_ms));
                 return true;
             }
-            if !self.applier.is_idle() || pair::awaits_witness(&self.world) {
+            if !self.applier.is_idle() || pair::awaits_witness(&self.world) || self.is_replaying() {
                 quiet_ms = now_ms;
             }
             if now_ms - quiet_ms > LEADER_MS || now_ms - stopped_ms > WELL_MS {
@@ -450,6 +450,16 @@ impl SimulationRun {
             self.step();
         }
         true
+    }
+
+    /// Whether a process is still starting, because it applies the entries of its log.
+    fn is_replaying(&self) -> bool {
+        let mut starting = self
+            .world
+            .hosts
+            .iter()
+            .filter(|host| host.is_up() && host.member().is_none());
+        starting.any(|host| host.load.state().is_applying)
     }
 
     /// Waits until a self-managed cluster reaches its target size, and then scales it once more without faults.

@@ -32,6 +32,8 @@ pub(crate) struct LoadState {
     pub(crate) is_hung: bool,
     /// Whether an expensive entry is being applied.
     pub(crate) is_busy: bool,
+    /// Whether the process is spending time on any entry.
+    pub(crate) is_applying: bool,
     /// The longest time for which one entry has occupied the Raft thread.
     pub(crate) raft_time_max: Duration,
     unspent: Duration,
@@ -98,8 +100,10 @@ impl ProcessLoad {
             (state.unspent >= SLEEP_MIN).then(|| std::mem::take(&mut state.unspent))
         };
         if let Some(due) = due {
+            self.state().is_applying = true;
             sleep(due).await;
-            self.state().is_busy = false;
+            let mut state = self.state();
+            (state.is_applying, state.is_busy) = (false, false);
         }
     }
 }
