@@ -158,7 +158,7 @@ class Sites(contextlib.ExitStack):
             self.callback(setattr, self, "_key", None)
             for deployment in self._deployments if has_authentication else ():
                 deployment.enable_authentication("client", {"permType": "READWRITE", **prefix_range("/")})
-            # Between zones, it would take minutes, and there is nothing to adapt to.
+            # Between zones, that would take minutes. The first round is enough to measure the syncs.
             if distance.slowdown == 1:
                 settle(self._deployments, options.size(SETTLE_SECONDS, 1))
         return self._deployments
