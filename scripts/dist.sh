@@ -29,7 +29,8 @@ need_packages buildah=buildah readelf=binutils python3=python3 dpkg-deb=dpkg
 need_helm
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+# Without root, the layers belong to subordinate user IDs, whose files only buildah's user namespace can remove.
+trap 'rm -rf "$work" 2>/dev/null || buildah unshare rm -rf "$work"' EXIT
 out=$work/dist
 images=(server etcd ${BASE:+client})
 
