@@ -32,6 +32,11 @@ def blob(media_type, content):
 
 
 with tarfile.open(path, "w") as archive:
+    # skopeo gives a directory that has no entry to root, which fails for any other user.
+    for name in ("blobs", "blobs/sha256"):
+        directory = tarfile.TarInfo(name)
+        directory.type, directory.mode = tarfile.DIRTYPE, 0o755
+        archive.addfile(directory)
     config = blob("application/vnd.cncf.helm.config.v1+json", encode(apiVersion="v2", name="almadia", version=version, appVersion=version))
     layer = blob("application/vnd.cncf.helm.chart.content.v1.tar+gzip", pathlib.Path(chart).read_bytes())
     manifest = blob(MANIFEST, encode(schemaVersion=2, mediaType=MANIFEST, config=config, layers=[layer]))
