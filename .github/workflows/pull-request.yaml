@@ -1,4 +1,7 @@
 # Runs the tier `always` of .ci/run. The rotation needs a machine that keeps its history; see docs/internals/testing.md.
+#
+# This workflow has not run on GitHub. tests/workflows runs its steps, with a table of one stage. The only stand-ins there
+# are GitHub's own calls: actions/checkout, actions/setup-go, mamba-org/setup-micromamba and actions/upload-artifact.
 name: pull request
 on:
   pull_request:
@@ -23,7 +26,7 @@ jobs:
         with:
           init-shell: none
       - name: Install the pinned Rust toolchain
-        run: rustup toolchain install
+        run: rustup toolchain install --no-self-update
       # Stages install packages and create namespaces, which needs root.
       - name: Run the stages
         run: sudo env PATH="$PATH" RUSTUP_HOME="$HOME/.rustup" .ci/run --budget 0

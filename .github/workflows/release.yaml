@@ -1,30 +1,71 @@
-# Publishes a release for a tag such as v0.4.0. This workflow has never run; `cargo xtask dist`, which does its work, has.
+# Publishes the release of a tag such as v0.4.0, if the release check and the tests pass.
+#
+# This workflow has not run on GitHub. tests/workflows runs its steps as an ordinary user, with registries on loopback.
+# The only stand-ins there are GitHub's own calls: actions/checkout, mamba-org/setup-micromamba and `gh release create`.
 name: release
 on:
   push:
     tags: ["v*"]
 permissions:
-  contents: write
-  packages: write
+  contents: read
 jobs:
-  release:
+  verify:
     runs-on: ubuntu-24.04
-    env:
-      GH_TOKEN: ${{ github.token }}
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - name: Build
+        with:
+          persist-credentials: false
+      - name: Compare the tag with the version
         run: |
-          grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+          grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml ||
+            { echo "The tag $GITHUB_REF_NAME does not name the version in Cargo.toml"; exit 1; }
+      # The stages take longer than a job may, so this reads their results from the committed .ci/history.txt.
+      # A release may shorten the long searches to a tenth. The workflow for pull requests checks the advisories.
+      - name: Check that every stage has passed
+        run: .ci/run --release-check --history /dev/null --allow-skip advisories --allow-skip '90 % of the search'
+      - name: Install the pinned Rust toolchain
+        run: rustup toolchain install --no-self-update
+      - name: Test
+        run: cargo test --workspace --locked
+  publish:
+    needs: verify
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    permissions:
+      contents: write
+      packages: write
+    env:
+      REGISTRY_HOST: ${{ vars.REGISTRY_HOST || 'ghcr.io' }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      # scripts/dist.sh installs the pinned Helm with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - name: Install the tools
+        run: |
+          rustup toolchain install --no-self-update
           sudo apt-get update
-          sudo apt-get install --yes buildah skopeo musl-tools
-          REGISTRY="ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" BASE=docker.io/library/alpine:3.22 cargo xtask dist
-      - name: Publish
+          sudo apt-get install --yes buildah musl-tools python3-venv skopeo uidmap
+      - name: Build
+        env:
+          BASE: ${{ vars.CLIENT_BASE_IMAGE || 'docker.io/library/alpine:3.22' }}
+        run: REGISTRY="$REGISTRY_HOST/${GITHUB_REPOSITORY_OWNER,,}" cargo xtask dist
+      - name: Push the images and the chart
+        env:
+          TOKEN: ${{ github.token }}
         run: |
-          version=${GITHUB_REF_NAME#v} registry=ghcr.io/${GITHUB_REPOSITORY_OWNER,,}
-          skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          version=${GITHUB_REF_NAME#v} registry=$REGISTRY_HOST/${GITHUB_REPOSITORY_OWNER,,}
+          export REGISTRY_AUTH_FILE=$RUNNER_TEMP/auth.json
+          skopeo login "$REGISTRY_HOST" --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
           for image in server etcd client; do
             skopeo copy --all "oci-archive:target/dist/almadia-$image-$version.oci.tar" "docker://$registry/almadia/$image:$version"
           done
           skopeo copy "oci-archive:target/dist/almadia-chart-$version.oci.tar" "docker://$registry/charts/almadia:$version"
-          gh release create "$GITHUB_REF_NAME" target/dist/* --notes-file CHANGELOG.md
+      - name: Create the release
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: gh release create "$GITHUB_REF_NAME" target/dist/* --notes-file CHANGELOG.md
