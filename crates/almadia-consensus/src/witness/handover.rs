@@ -8,9 +8,11 @@ use super::{TICK, Witness};
 use crate::change;
 use crate::error::to_text;
 use crate::liveness::WitnessReport;
+use crate::transfer::transfer_to;
+use almadia_command::MemberId;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// Time within which the witness must serve a read and a write to be used.
 const PROBE_MAX: Duration = Duration::from_millis(400);
@@ -28,11 +30,19 @@ impl Witness {
 
     /// Waits until the peer has taken this member's vote, which spares clients the time to detect the stop.
     pub(crate) async fn wait_for_handover(&self) {
-        let deadline = Instant::now() + HANDOVER_MAX;
-        let is_expected = |local: LocalState| {
-            local.is_one_of_two() && self.peer_report(&local).is_some_and(|report| !report.is_stopping)
-        };
-        while is_expected(self.local()) && Instant::now() < deadline {
+        let (handle, deadline) = (&self.parts.handle, Instant::now() + HANDOVER_MAX);
+        let mut transferred_vote = None;
+        while Instant::now() < deadline {
+            let local = self.local();
+            // A peer that has been silent for a moment may return, and cannot serve alone if the witness is down.
+            let report = handle.liveness.witness.of(local.peer(), HANDOVER_MAX);
+            if !local.is_one_of_two() || report.is_none_or(|report| report.is_stopping) {
+                return;
+            }
+            // This member may win the election that follows a lost transfer.
+            if local.is_leader() && transferred_vote.replace(local.vote) != Some(local.vote) {
+                drop(timeout_at(deadline, transfer_to(handle, MemberId(local.peer()))).await);
+            }
             sleep(TICK / 10).await;
         }
     }

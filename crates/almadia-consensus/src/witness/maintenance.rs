@@ -71,6 +71,10 @@ impl Witness {
             ticks.tick().await;
             let local = self.local();
             let Some(id) = watched_id(&self.register, &local) else {
+                if read_at.elapsed() >= READ_INTERVAL {
+                    read_at = Instant::now();
+                    self.register.read_nothing().await;
+                }
                 Box::pin(self.attach(&mut spare)).await;
                 continue;
             };

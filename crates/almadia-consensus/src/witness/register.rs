@@ -13,6 +13,9 @@ use tokio::time::{Instant, sleep};
 /// Interval between two reads of the record.
 pub(super) const READ_INTERVAL: Duration = Duration::from_secs(5);
 
+/// An ID that no record has.
+const NO_RECORD: u64 = 0;
+
 /// The delays between attempts to write to a store that serves only reads.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(120);
@@ -101,6 +104,14 @@ impl Register {
         }
         self.observations().read = Some((id, read.clone().map(|(record, _)| record)));
         read.map(|(record, version)| VersionedRecord { record, version })
+    }
+
+    /// Shows whether the store serves reads, while there is no record to read.
+    pub(super) async fn read_nothing(&self) {
+        let read = with_timeout(self.options.store.read(&self.options.key(NO_RECORD))).await;
+        self.observations().read = read
+            .err()
+            .map(|reason| (NO_RECORD, Err(RecordError::Unreachable(reason))));
     }
 
     /// Deletes a record that was restored from a backup, because the peer may not have seen a newer one.
@@ -207,7 +218,8 @@ impl Register {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
             let report = |reason: String| self.observations().self_test = Some(Err(reason.into()));
-            self.read_when_reachable(&self.options.key(0), report).await;
+            self.read_when_reachable(&self.options.key(NO_RECORD), report)
+                .await;
             let result = self_test(&*self.options.store, (self.options.random)()).await;
             self.observations().self_test = Some(result.clone());
             match result {
@@ -239,11 +251,11 @@ impl Register {
     }
 
     /// Why the store is not usable, judging by the latest requests.
-    pub(super) fn store_error(&self, id: Option<u64>) -> Option<String> {
-        if let Some(Err(RecordError::Unreachable(reason))) = self.last_read(id) {
-            return Some(reason);
-        }
+    pub(super) fn store_error(&self) -> Option<String> {
         let observations = self.observations();
+        if let Some((_, Err(RecordError::Unreachable(reason)))) = &observations.read {
+            return Some(reason.clone());
+        }
         match &observations.self_test {
             None => Some("its self-test has not finished".to_owned()),
             Some(Err(error)) => Some(error.to_string()),

@@ -15,7 +15,7 @@ const LOGGED_AFTER: Duration = Duration::from_secs(2);
 impl Witness {
     pub(crate) fn status(&self) -> WitnessStatus {
         let local = self.local();
-        let is_reachable = self.register.store_error(local.claimant.role.witness()).is_none();
+        let is_reachable = self.register.store_error().is_none();
         WitnessStatus::new(
             self.state(&local),
             is_reachable,
@@ -110,7 +110,7 @@ impl Witness {
         let id = local.claimant.role.witness();
         let lost = || Some(self.register.last_read(id)?.err()?.to_string());
         self.register
-            .store_error(id)
+            .store_error()
             .or_else(lost)
             .map_or(Ok(()), |reason| {
                 let (own, location) = (local.name_of(local.claimant.member.0), self.register.location());

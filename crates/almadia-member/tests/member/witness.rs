@@ -147,6 +147,35 @@ async fn stopping_member_gives_up_its_vote_first() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn stopping_member_waits_for_a_peer_that_is_briefly_silent() {
+    for leader_stops in [true, false] {
+        let (pair, stopped, survivor) = Pair::start(leader_stops).await;
+        pair.store.set_down(true);
+        pair.world.isolate(survivor.id(), true);
+        sleep(SECOND).await;
+        let reconnect = async {
+            sleep(SECOND / 5).await;
+            pair.world.isolate(survivor.id(), false);
+        };
+        tokio::join!(pair.stop(stopped.id()), reconnect);
+        writes_within(&survivor, SECOND / 10).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reachability_is_observed_without_a_record() {
+    let (mut world, store) = (TestCluster::new(1), MemoryStore::new("memory://one"));
+    let id = world.ids()[0];
+    world.witnesses.insert(id, store.clone());
+    let member = world.start(id).await;
+    for is_reachable in [true, false, true] {
+        store.set_down(!is_reachable);
+        sleep(10 * SECOND).await;
+        assert_eq!(member.witness_status().unwrap().is_reachable, is_reachable);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn witness_is_changed_without_an_outage() {
     let (mut pair, one, other) = Pair::start(true).await;
     let store = MemoryStore::new("memory://two");
