@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 /// Time to wait for a read barrier before querying the leader. The barrier usually completes first.
 const BARRIER_HEAD_START: Duration = Duration::from_millis(50);
 
-/// Users and roles of the leader that this member has not applied yet.
+/// The leader's users and roles, on a member that lags.
 #[non_exhaustive]
 pub struct LeaderAuth {
     member: Member,
@@ -40,16 +40,18 @@ impl Default for LeaderAuthCache {
 }
 
 impl Member {
-    /// Returns the leader's users and roles if they are newer than this member's. Unlike
-    /// [`Member::confirm_auth_state`], it does not wait until the member has applied them.
+    /// Returns the leader's users and roles if this member lags. Unlike [`Member::confirm_auth_state`], it does not
+    /// wait until the member has applied them.
     ///
     /// # Errors
     /// The leader has newer users and roles but does not send them, and this member does not apply them in time.
     pub async fn newer_leader_auth(&self) -> Result<Option<LeaderAuth>, ReadError> {
+        let mut confirmed = None;
         if self.has_leader() {
             let refreshed = async {
                 sleep(BARRIER_HEAD_START).await;
-                match self.leader_auth_version().await {
+                confirmed = self.leader_auth_version().await;
+                match confirmed {
                     Some(version) => self.fetch_leader_auth(version).await,
                     None => true,
                 }
@@ -63,13 +65,19 @@ impl Member {
                 return self.read_barrier().await.map(|()| None);
             }
         }
-        // Also without a leader, so that a known revocation stays in force.
-        let table = self.inner.auth_state.leader_auth.table.borrow().clone();
-        let is_newer = AuthVersion::of(&table) > AuthVersion::of(self.view().auth());
-        Ok(is_newer.then(|| LeaderAuth {
-            member: self.clone(),
-            table,
-        }))
+        let (view, fetched) = (
+            self.view(),
+            self.inner.auth_state.leader_auth.table.borrow().clone(),
+        );
+        let table = match AuthVersion::of(view.auth()) {
+            // Also without a leader, so that a known revocation stays in force.
+            own if own < AuthVersion::of(&fetched) => fetched,
+            // The users are current, but the keys of a lease may not be.
+            own if confirmed == Some(own) => view.auth().clone(),
+            _ => return Ok(None),
+        };
+        let member = self.clone();
+        Ok(Some(LeaderAuth { member, table }))
     }
 
     /// Whether a leader has sent newer users and roles than `condition` is based on. They apply even without a leader.

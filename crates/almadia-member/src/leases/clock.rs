@@ -12,7 +12,7 @@ use tokio::time::Instant;
 pub(super) const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time without a confirmation after which the clock pauses. Covers the confirmation interval and a slow round trip.
-const UNCONFIRMED_MAX: Duration = Duration::from_millis(500);
+pub(super) const UNCONFIRMED_MAX: Duration = Duration::from_millis(500);
 
 /// The clock of one term's lease timers.
 #[derive(Debug)]

@@ -4,7 +4,7 @@
 //! and the entry carries the term in which the lease expired. A paused or partitioned leader therefore cannot revoke a
 //! lease that its successor renews. Renewals and TTL queries use the leader lease while it is valid.
 
-use super::clock::{CONFIRM_INTERVAL, LeaseClock};
+use super::clock::{CONFIRM_INTERVAL, LeaseClock, UNCONFIRMED_MAX};
 use super::timers::{LeaseTimers, RenewalOutcome};
 use crate::leader::{KeepAliveResults, RENEWAL_DECLINED, RENEWAL_PENDING, Renewal};
 use crate::proposer::ProposalQueue;
@@ -18,12 +18,13 @@ use almadia_consensus::internal::renewal_proof;
 use almadia_consensus::{Consensus, LeaderState};
 use almadia_store::LeaseTable;
 use almadia_store::Refusal;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// Maximum number of revocations in flight, so that a mass expiry does not starve clients.
 const REVOKING_MAX: usize = 512;
@@ -108,7 +109,16 @@ impl Lessor {
             if !Mutant::LeaseTimePassesInOutage.is_planted() {
                 self.renew(renewals.iter().filter(|renewal| renewal.condition.is_none()));
             }
-            self.confirm().await?;
+            let mut confirming = pin!(self.confirm());
+            let prompt = timeout(UNCONFIRMED_MAX, &mut confirming).await;
+            if prompt != Ok(Some(())) {
+                // In an outage, the permissions that this member knows are the newest available.
+                self.renew(renewals.iter().filter(|renewal| renewal.condition.is_some()));
+            }
+            match prompt {
+                Ok(confirmed) => confirmed?,
+                Err(_) => confirming.await?,
+            }
         }
         self.renew(renewals.iter()).map(|ttls| KeepAliveResults { ttls })
     }

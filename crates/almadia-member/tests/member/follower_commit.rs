@@ -1,7 +1,10 @@
 //! Counts the round trips and syncs of requests when followers commit by themselves.
 
-use almadia_command::{Kind, LeaseGrant, LeaseId, LeaseRevoke, MemberId};
+use almadia_command::{Actor, Kind, LeaseGrant, LeaseId, LeaseRevoke, MemberId};
 use almadia_member::Member;
+use almadia_member::access::Credentials;
+use almadia_member::internal::{keep_lease_alive_if, renewal_condition};
+use almadia_store::View;
 use almadia_test_cluster::{SyncLatency, TestCluster, TestStorage, get, put};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -192,4 +195,41 @@ async fn reads_and_renewals_continue_while_an_announced_entry_cannot_commit() {
     });
     let took = time(futures_util::future::join_all(served)).await;
     assert!((2 * R..8 * R).contains(&took), "{took:?}");
+}
+
+/// The follower that is down may have committed the entry, and the other one cannot vouch for it.
+#[tokio::test(start_paused = true)]
+async fn reads_wait_and_no_lease_expires_while_an_announced_entry_is_in_doubt() {
+    let regions = Regions::of_three().await;
+    let (leader, stalled) = (&regions.leader, &regions.disks[&regions.followers[1].id()]);
+    let short = Kind::LeaseGrant(LeaseGrant { id: 8, ttl: 5 });
+    leader.propose(short.into()).await.unwrap();
+    regions.world.silence(regions.followers[0].id(), true);
+    stalled.set(Duration::from_secs(3600));
+    assert!(timeout(R, grant(leader, 9)).await.is_err());
+    let condition = renewal_condition(leader, &AnyUser, LeaseId(1)).unwrap();
+    let renewal = keep_lease_alive_if(leader, LeaseId(1), condition);
+    assert!(matches!(
+        tokio::join!(leader.read_barrier(), renewal),
+        (Err(_), Err(_))
+    ));
+    sleep(Duration::from_secs(10)).await;
+    stalled.set(S);
+    sleep(4 * R).await;
+    assert_eq!(leader.keep_lease_alive(LeaseId(8)).await, Ok(5));
+    let left = leader.lease_time_left(LeaseId(1)).await.unwrap().unwrap().left;
+    assert!(
+        left.as_secs() >= 3598,
+        "the renewal counts although it has timed out: {left:?}"
+    );
+}
+
+struct AnyUser;
+
+impl Credentials for AnyUser {
+    type Error = Box<dyn std::error::Error + Send + Sync>;
+
+    fn actor(&self, _: &View) -> Result<Option<Actor>, Self::Error> {
+        Ok(Some(Actor::default()))
+    }
 }

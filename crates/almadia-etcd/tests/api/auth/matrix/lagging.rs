@@ -78,6 +78,23 @@ async fn renewal_follows_the_permissions_of_the_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn renewal_follows_the_keys_of_the_leader() {
+    let cluster = Cluster::start().await;
+    cluster.permit_ann("a", "b").await;
+    let (tokens, id) = (cluster.enable().await, cluster.follower);
+    cluster.world.isolate(id, true);
+    cluster.put("c", 1).await;
+    cluster.stall_catching_up().await;
+    cluster.world.isolate(id, false);
+    sleep(Duration::from_secs(2)).await;
+
+    let denied = Err("etcdserver: permission denied".to_owned());
+    assert_eq!(renew(&cluster, &tokens.ordinary).await, denied);
+    assert_eq!(renew(&cluster, &tokens.root).await, Ok(()));
+    assert!(cluster.world.member(id).view().get(b"c").is_none());
+}
+
+#[tokio::test(start_paused = true)]
 async fn renewal_takes_one_round_trip_and_is_still_checked_by_the_leader() {
     const ROUND_TRIP: Duration = Duration::from_millis(40);
     let cluster = Cluster::with_round_trip(ROUND_TRIP).await;

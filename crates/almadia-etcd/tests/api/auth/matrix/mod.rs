@@ -1,6 +1,7 @@
 //! Tries every route as anonymous, ordinary and revoked users, on members in every state.
 
 mod cluster;
+mod distant;
 mod endings;
 mod lagging;
 mod routes;
