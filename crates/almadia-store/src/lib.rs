@@ -78,6 +78,7 @@ pub mod internal {
     pub use crate::disk::checkpoint_files::{CheckpointFile, checkpoint_files};
     pub use crate::disk::lost_files::{detach, lost_file};
     pub use crate::disk::retained::filter::ChangeFilter;
+    pub use crate::quota::enforce::for_each_put;
     pub use crate::retention::{PolicyOrigin, policy_origin};
     pub use crate::watch::grace::advance_watch_clock;
 }

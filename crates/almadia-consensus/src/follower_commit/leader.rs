@@ -9,7 +9,8 @@ use crate::raft::{RaftLogId, RaftStoredMembership, to_position};
 use crate::raft_handle::RaftHandle;
 use crate::voters::health_of;
 use almadia_command::planted::Mutant;
-use almadia_command::{ClusterVersion, Entry, Kind, LogIndex, OperationKind, Proposal, Term, Txn};
+use almadia_command::{ClusterVersion, Entry, Kind, LogIndex, Proposal, Term};
+use almadia_store::internal::for_each_put;
 use almadia_wal::{EntryKind, Wal};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
@@ -137,21 +138,15 @@ fn last_lease_entry(wal: &Wal, after: LogIndex, last: LogIndex) -> Option<LogInd
 fn affects_renewals(kind: &Kind) -> bool {
     match kind {
         Kind::LeaseGrant(_) | Kind::LeaseRevoke(_) | Kind::Auth(_) | Kind::Import(_) => true,
-        Kind::Put(put) => put.lease != 0,
-        Kind::Txn(txn) => attaches_lease(txn),
+        Kind::Put(_) | Kind::Txn(_) => {
+            let mut attaches_key = false;
+            for_each_put(kind, &mut |put| attaches_key |= put.lease != 0);
+            attaches_key
+        }
         Kind::DeleteRange(_)
         | Kind::Compact(_)
         | Kind::LeaseCheckpoint(_)
         | Kind::Alarm(_)
         | Kind::Downgrade(_) => false,
     }
-}
-
-fn attaches_lease(txn: &Txn) -> bool {
-    let mut operations = txn.success.iter().chain(&txn.failure);
-    operations.any(|operation| match &operation.kind {
-        Some(OperationKind::Put(put)) => put.lease != 0,
-        Some(OperationKind::Txn(nested)) => attaches_lease(nested),
-        Some(OperationKind::Range(_) | OperationKind::DeleteRange(_)) | None => false,
-    })
 }

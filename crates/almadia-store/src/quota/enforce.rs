@@ -154,7 +154,8 @@ fn growth_max(kind: &Kind) -> QuotaUsage {
 }
 
 /// Calls `see` for each put in any branch. The decoder limits the recursion depth.
-pub(super) fn for_each_put(kind: &Kind, see: &mut impl FnMut(&Put)) {
+/// Visits the puts of a command, in both branches of a transaction.
+pub fn for_each_put(kind: &Kind, see: &mut impl FnMut(&Put)) {
     fn in_txn(txn: &Txn, see: &mut impl FnMut(&Put)) {
         for operation in txn.success.iter().chain(&txn.failure) {
             match &operation.kind {

@@ -4,7 +4,7 @@
 //! updated by every version that enters the index, including during loading.
 
 mod allowance;
-mod enforce;
+pub(crate) mod enforce;
 mod preview;
 #[cfg(test)]
 mod tests;
