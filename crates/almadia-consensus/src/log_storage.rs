@@ -37,6 +37,8 @@ pub struct LogStorage {
     reader: LogReader,
     /// The last entry whose sync has completed. It may have been truncated since.
     pub(crate) synced: watch::Sender<Option<RaftLogId>>,
+    /// The last vote that openraft has saved. The WAL's may lack its committed flag.
+    saved_vote: Arc<Mutex<Option<RaftVote>>>,
     /// The membership entries appended since the start and not yet applied. openraft needs them for its responses.
     unapplied_memberships: Arc<Mutex<Vec<RaftEntry>>>,
     /// Set while openraft loads its state after the [replay](crate::replay). It then gets no commit index, so that it
@@ -59,6 +61,7 @@ impl LogStorage {
         }
         Self {
             synced: watch::Sender::new(wal.last().and_then(|last| from_position(last.index, last.term))),
+            saved_vote: Arc::new(Mutex::new(wal.vote().as_ref().map(from_vote))),
             wal,
             checkpoint,
             saved_term,
@@ -89,6 +92,10 @@ impl LogStorage {
             Bound::Unbounded => self.wal.last().map_or(LogIndex(1), |last| last.index.next()),
         };
         (from, to)
+    }
+
+    fn saved_vote(&self) -> MutexGuard<'_, Option<RaftVote>> {
+        self.saved_vote.lock().expect("no panic while the vote is locked")
     }
 
     fn memberships(&self) -> MutexGuard<'_, Vec<RaftEntry>> {
@@ -148,6 +155,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
             let saved = synced(|done| self.wal.save_vote(vote, done));
             liveness.syncs.blocking(saved).await?;
         }
+        *self.saved_vote() = Some(from_vote(&vote));
         if vote.committed {
             liveness.pacing.leader_established();
         } else {
@@ -295,6 +303,6 @@ impl RaftLogReader<TypeConfig> for LogStorage {
         if Mutant::VoteForgotten.is_planted() {
             return Ok(None);
         }
-        Ok(self.wal.vote().as_ref().map(from_vote))
+        Ok(*self.saved_vote())
     }
 }

@@ -1,5 +1,6 @@
 //! Tests what this crate relies on in openraft, in virtual time.
 
+mod storage_contract;
 mod takeover;
 
 use crate::applier::{AppliedBatch, Applier, ApplySink};

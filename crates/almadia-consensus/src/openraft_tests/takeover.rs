@@ -124,7 +124,7 @@ async fn assert_commits_alone(raft: &Raft) {
 }
 
 /// Grants every vote, and responds to nothing else.
-struct VotingPeer;
+pub(super) struct VotingPeer;
 
 impl PeerNetwork for VotingPeer {
     fn dial(&self, _: PeerAddress, lane: Lane) -> DialFuture {
