@@ -9,6 +9,7 @@ mod duplicates;
 mod frame;
 mod handshake;
 mod listener;
+mod offload;
 mod pump;
 mod refusal;
 mod resolver;

@@ -27,6 +27,7 @@ use almadia_member::{Limits, Member};
 use almadia_net::tls::{Acceptor, Certificates, TlsError};
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use storage::StorageThreads;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -36,6 +37,9 @@ use tracing::warn;
 
 /// Thread count of the peer and consensus runtime.
 const PEER_THREADS: usize = 1;
+
+/// The name of that thread. Its runtime's blocking threads, which resolve names and write large frames, are called `peer`.
+const RAFT_THREAD: &str = "raft";
 
 /// Maximum number of concurrent connections on the metrics listener.
 const METRICS_CONNECTIONS_MAX: usize = 256;
@@ -167,7 +171,7 @@ pub fn run_checked(checked: &CheckedConfig, serve: ServeFromStart<'_>) -> Result
     for warning in &checked.start_warnings {
         warn!("{warning}");
     }
-    let peers = runtime("raft", PEER_THREADS, None)?;
+    let peers = runtime(RAFT_THREAD, PEER_THREADS, None)?;
     let apply = runtime("apply", 1, None)?;
     let disk_threads_max = memory::disk_threads_max(config.memory_bytes_max);
     let clients = runtime("client", config.client_threads_count, Some(disk_threads_max))?;
@@ -449,7 +453,15 @@ fn runtime(
     if let Some(count) = blocking_threads_max {
         builder.max_blocking_threads(count);
     }
-    let built = builder.thread_name(name).enable_all().build();
+    // Workers start first.
+    let started_count = AtomicUsize::new(0);
+    builder.thread_name_fn(
+        move || match (name, started_count.fetch_add(1, Ordering::Relaxed)) {
+            (RAFT_THREAD, PEER_THREADS..) => "peer".to_owned(),
+            _ => name.to_owned(),
+        },
+    );
+    let built = builder.enable_all().build();
     built.map_err(|cause| ServerError::System {
         what: "threads",
         cause,

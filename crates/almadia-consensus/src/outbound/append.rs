@@ -5,6 +5,7 @@
 
 use super::client::PeerClient;
 use super::commit_delay::CommitDelay;
+use super::encoder::BatchEncoder;
 use super::error::{RpcError, network_error};
 use crate::follower_commit::Announcement;
 use crate::leader_lease::SentLeaderState;
@@ -13,7 +14,7 @@ use crate::metrics::PeerMetrics;
 use crate::network::{Lane, Pipe};
 use crate::purge_guard::{PURGE_DELAY_MAX, PurgeGuards};
 use crate::raft::{RaftVote, TypeConfig, to_position};
-use crate::wire::append::{SyncNotice, decode_response, encode_batch, encode_notice};
+use crate::wire::append::{SyncNotice, decode_response, encode_notice};
 use almadia_command::{LogIndex, MemberId, Term};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -42,6 +43,7 @@ const OVERTAKEN: &str = "the peer has fallen behind the retained log";
 /// State that a session shares with the rest of the member.
 struct SharedState {
     announced: SentLeaderState,
+    encoder: BatchEncoder,
     peer_metrics: Arc<PeerMetrics>,
     liveness: Arc<Liveness>,
     purge_guards: PurgeGuards,
@@ -96,6 +98,7 @@ where
     let requests = &client.requests;
     let shared = SharedState {
         announced: client.announced.clone(),
+        encoder: client.encoder.clone(),
         peer_metrics: requests.peer_metrics.clone(),
         liveness: requests.liveness.clone(),
         purge_guards: client.state.purge_guards.clone(),
@@ -151,7 +154,7 @@ where
         if self.in_flight.is_empty() {
             self.deadline = Instant::now() + RESPONSE_TIMEOUT;
         }
-        let frame = encode_batch(batch);
+        let frame = self.shared.encoder.encode(batch);
         let previous = to_position(batch.prev_log_id.as_ref()).0;
         self.in_flight.push_back((frame.len(), previous));
         self.in_flight_bytes += frame.len();

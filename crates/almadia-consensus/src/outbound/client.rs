@@ -1,6 +1,7 @@
 //! Holds the connections and the shared state for one peer.
 
 use super::control::ControlLink;
+use super::encoder::BatchEncoder;
 use super::error::{RpcError, network_error, unreachable_peer};
 use super::snapshot::OutboundSnapshotSource;
 use crate::leader_lease::SentLeaderState;
@@ -77,6 +78,7 @@ pub struct PeerClient {
     pub(super) state: OutboundSnapshotSource,
     pub(super) announced: SentLeaderState,
     pub(super) metrics: Arc<RaftMetrics>,
+    pub(super) encoder: BatchEncoder,
     /// An idle append connection, kept for reuse after a stream ended cleanly.
     pub(super) append: Option<Pipe>,
     /// Whether this client sends heartbeats, which use the control link so that entries never delay them.

@@ -7,6 +7,7 @@ mod append;
 mod client;
 mod commit_delay;
 mod control;
+mod encoder;
 mod error;
 mod heartbeat;
 mod snapshot;
@@ -17,6 +18,7 @@ pub use snapshot::{OutboundSnapshotSource, send as send_snapshot};
 
 use self::append::AppendStream;
 use self::client::ControlClient;
+use self::encoder::BatchEncoder;
 use self::error::{RpcError, network_error};
 use crate::leader_lease::SentLeaderState;
 use crate::liveness::{LeaderLossCause, Liveness};
@@ -56,6 +58,7 @@ pub struct PeerClientFactory {
     liveness: Arc<Liveness>,
     links: ControlLinks,
     read_links: ControlLinks,
+    encoder: BatchEncoder,
 }
 
 impl PeerClientFactory {
@@ -77,6 +80,7 @@ impl PeerClientFactory {
             liveness,
             links: ControlLinks::default(),
             read_links: ControlLinks::default(),
+            encoder: BatchEncoder::default(),
         }
     }
 
@@ -107,6 +111,7 @@ impl PeerClientFactory {
             state: self.state.clone(),
             announced: self.announced.clone(),
             metrics: self.metrics.clone(),
+            encoder: self.encoder.clone(),
             append: None,
             heartbeats,
         }

@@ -5,13 +5,14 @@
 
 use super::duplicates::{self, VerdictReceiver};
 use super::frame::{FrameError, FrameReader, put_header};
+use super::offload::Offload;
 use super::socket::{PeerStream, RemoteAddress};
 use super::{PeerIsolation, STALL_MAX};
 use crate::metrics::ConnectionGuard;
 use crate::transport::Socket;
 use almadia_command::MemberId;
 use almadia_consensus::{Lane, PIPE_FRAMES_MAX, Pipe};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc, watch};
@@ -23,6 +24,9 @@ const WRITE_BYTES_MAX: usize = 256 * 1024;
 
 /// Frames of at least this size are written directly instead of being copied.
 const COPY_BYTES_MAX: usize = 32 * 1024;
+
+/// Writes of at least this size leave the Raft thread. They take several times as long as the two thread switches.
+const OFFLOAD_BYTES_MIN: usize = 64 * 1024;
 
 /// Queue capacity in each direction of a snapshot connection. The sender blocks when the queue is full, which is the
 /// only limit on the number of 512 KiB chunks in memory.
@@ -48,6 +52,12 @@ impl IsolationWatch {
     }
 }
 
+/// The frames to write, and the means to write them on another thread.
+struct Outgoing {
+    queue: mpsc::Receiver<Bytes>,
+    offload: Offload,
+}
+
 /// Creates the pipe for an established connection. The connection closes when the pipe is dropped, the peer
 /// disconnects, or the member is isolated from the peer.
 pub(super) fn start(
@@ -64,15 +74,16 @@ pub(super) fn start(
     };
     let (send, outgoing) = mpsc::channel(frames_max);
     let (incoming, receive) = mpsc::channel(frames_max);
-    tokio::spawn(async move {
-        let _ballast = ballast;
+    let offload = Offload::default();
+    tokio::spawn(offload.clone().run(async move {
+        let (_ballast, outgoing) = (ballast, Outgoing { queue: outgoing, offload });
         tokio::select! {
             biased;
             () = duplicates::exposed(cut.verdict.take()) => debug!(%peer, "closed the connection to a duplicate member"),
             () = cut.begun() => debug!(%peer, "peer connection closed by fault injection"),
             end = run(stream, outgoing, incoming, &counted) => report(end, &peer),
         }
-    });
+    }));
     Pipe { send, receive }
 }
 
@@ -89,7 +100,7 @@ fn report(end: Result<(), FrameError>, peer: &RemoteAddress) {
 /// Runs the read and write halves of a connection. Only TLS connections need a lock between the halves.
 async fn run(
     stream: PeerStream,
-    outgoing: mpsc::Receiver<Bytes>,
+    outgoing: Outgoing,
     incoming: mpsc::Sender<Bytes>,
     counted: &ConnectionGuard,
 ) -> Result<(), FrameError> {
@@ -116,7 +127,7 @@ async fn run(
 async fn move_frames(
     read_half: impl AsyncRead + Unpin,
     write_half: impl AsyncWrite + Unpin,
-    outgoing: mpsc::Receiver<Bytes>,
+    outgoing: Outgoing,
     incoming: mpsc::Sender<Bytes>,
     counted: &ConnectionGuard,
 ) -> Result<(), FrameError> {
@@ -160,7 +171,7 @@ async fn read_frames(
 /// Writes frames until the sender is dropped or the peer disconnects, then drains the queue and shuts down the writer.
 async fn write_frames(
     mut writer: impl AsyncWrite + Unpin,
-    mut outgoing: mpsc::Receiver<Bytes>,
+    mut outgoing: Outgoing,
     gone: &Notify,
     counted: &ConnectionGuard,
 ) -> io::Result<()> {
@@ -169,14 +180,17 @@ async fn write_frames(
     loop {
         tokio::select! {
             biased;
-            count = outgoing.recv_many(&mut frames, PIPE_FRAMES_MAX) => {
+            count = outgoing.queue.recv_many(&mut frames, PIPE_FRAMES_MAX) => {
                 if count == 0 {
                     break;
                 }
             }
-            () = gone.notified() => outgoing.close(),
+            () = gone.notified() => outgoing.queue.close(),
         }
         let bytes = frames.iter().map(Bytes::len).sum();
+        if bytes >= OFFLOAD_BYTES_MIN {
+            outgoing.offload.leave_thread().await;
+        }
         write_batch(&mut writer, &mut frames, &mut buffer).await?;
         counted.note_sent(bytes);
     }
@@ -194,29 +208,27 @@ async fn write_batch(
             tracing::error!(%error, "failed to send a message to a peer; closing the connection");
             return Err(io::Error::new(io::ErrorKind::InvalidData, error));
         }
-        if frame.len() <= COPY_BYTES_MAX {
-            buffer.extend_from_slice(&frame);
-        } else {
-            flush(writer, buffer).await?;
-            write_all(writer, &frame).await?;
+        if frame.len() > COPY_BYTES_MAX {
+            flush(writer, buffer, &frame).await?;
+            continue;
         }
+        buffer.extend_from_slice(&frame);
         if buffer.len() >= WRITE_BYTES_MAX {
-            flush(writer, buffer).await?;
+            flush(writer, buffer, &[]).await?;
         }
     }
-    flush(writer, buffer).await?;
+    flush(writer, buffer, &[]).await?;
     // TLS buffers the bytes that the socket did not take at once; on a plain connection this does nothing.
     timeout(STALL_MAX, writer.flush()).await?
 }
 
-async fn flush(writer: &mut (impl AsyncWrite + Unpin), buffer: &mut Vec<u8>) -> io::Result<()> {
-    if !buffer.is_empty() {
-        write_all(writer, buffer).await?;
-        buffer.clear();
-    }
+/// Empties `buffer`, and writes `tail` with the same system call.
+async fn flush(writer: &mut (impl AsyncWrite + Unpin), buffer: &mut Vec<u8>, tail: &[u8]) -> io::Result<()> {
+    timeout(
+        STALL_MAX,
+        writer.write_all_buf(&mut Buf::chain(&buffer[..], tail)),
+    )
+    .await??;
+    buffer.clear();
     Ok(())
-}
-
-async fn write_all(writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
-    timeout(STALL_MAX, writer.write_all(bytes)).await?
 }

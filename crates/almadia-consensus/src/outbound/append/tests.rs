@@ -44,6 +44,7 @@ fn batch_from(origin: MemberId, after: u64, count: u64) -> AppendEntriesRequest<
 fn shared() -> SharedState {
     SharedState {
         announced: SentLeaderState::default(),
+        encoder: BatchEncoder::default(),
         peer_metrics: Arc::default(),
         liveness: Arc::new(Liveness::new(Settings::default())),
         purge_guards: PurgeGuards::default(),
