@@ -452,14 +452,14 @@ impl SimulationRun {
         true
     }
 
-    /// Whether a process is still starting, because it applies the entries of its log.
+    /// Whether a process is still starting, because it applies the entries of its log, and a majority needs it.
     fn is_replaying(&self) -> bool {
         let mut starting = self
             .world
             .hosts
             .iter()
             .filter(|host| host.is_up() && host.member().is_none());
-        starting.any(|host| host.load.state().is_applying)
+        starting.any(|host| host.load.state().is_applying) && !self.observer.has_running_majority(&self.world)
     }
 
     /// Waits until a self-managed cluster reaches its target size, and then scales it once more without faults.
