@@ -1,7 +1,8 @@
 //! Generates the flag reference, and checks it against `docs/reference/flags.md` and the real defaults.
 
+use super::config::Settings;
 use super::table::{self, RENAMED, SECTIONS, Setting, SettingSupport, ValueKind};
-use super::tests::load;
+use super::tests::gather;
 use crate::reference_page::{check, item, paragraph};
 
 const INTRODUCTION: [&str; 3] = [
@@ -80,6 +81,11 @@ fn flag_reference_is_current() {
 /// Passing a documented default explicitly must change nothing.
 #[test]
 fn documented_defaults_match_actual_defaults() {
+    let effective = |line: &str| {
+        let mut settings = Settings::from_values(&gather(line, &[], b"").unwrap()).unwrap();
+        settings.redacted.clear();
+        format!("{settings:?}")
+    };
     for setting in
         table::settings().filter(|setting| !setting.default.is_empty() && !setting.default.contains(' '))
     {
@@ -88,10 +94,6 @@ fn documented_defaults_match_actual_defaults() {
             _ => "",
         };
         let line = format!("{base} --{}={}", setting.name, setting.default);
-        assert_eq!(
-            format!("{:?}", load(&line)),
-            format!("{:?}", load(base)),
-            "{line}"
-        );
+        assert_eq!(effective(&line), effective(base), "{line}");
     }
 }

@@ -260,7 +260,7 @@ const RAFT_AND_MEMBERSHIP: &[Setting] = &[
         "Highest cluster version that this member agrees to. Set it to the current one during an upgrade to keep \
          a rollback possible. History with times and authors, and quotas, need version 3",
     )
-    .defaults_to("4"),
+    .defaults_to("the latest that this release supports"),
     Etcd.switch(
         "strict-reconfig-check",
         "Reject membership changes that could cause a loss of quorum",
