@@ -228,7 +228,7 @@ async fn in_time<T>(
     match tokio::time::timeout_at(deadline.into(), call).await {
         Ok(outcome) => outcome,
         Err(_) => Err(CommandError::failed(
-            "the check timed out; run 'almadia status' to inspect the cluster",
+            "the check timed out; run 'almadia doctor' to find the cause",
         )),
     }
 }

@@ -48,8 +48,8 @@ pub enum CommandError {
     },
     /// Members responded, but none could serve the request.
     #[error(
-        "the cluster at {endpoints} is unavailable: {reason}; nothing was changed; run 'almadia status' to \
-         inspect it"
+        "the cluster at {endpoints} is unavailable: {reason}; nothing was changed; run 'almadia doctor' to \
+         find the cause"
     )]
     NotServed {
         /// The addresses that were tried.

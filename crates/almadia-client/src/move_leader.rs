@@ -40,8 +40,8 @@ pub async fn run(arguments: &MoveLeaderArguments, cluster: &Cluster) -> Result<R
     broadcast::somebody(&statuses)?;
     let Some((leader, address)) = statuses.iter().find_map(leads) else {
         return Err(CommandError::failed(
-            "cannot transfer leadership: none of the reachable members is the leader; run 'almadia status \
-             --cluster' to inspect the cluster",
+            "cannot transfer leadership: none of the reachable members is the leader; run 'almadia doctor' to find \
+             the cause",
         ));
     };
     let target_id = target.id;

@@ -1,4 +1,4 @@
-//! Lists the top-level commands under headings in `--help`, which clap cannot do itself.
+//! Lists the everyday commands in `--help`, and all commands under headings in `help`.
 
 use clap::Command;
 
@@ -30,6 +30,40 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Other commands", &["version", "completions"]),
 ];
 
+/// The commands of the overview, with one for each everyday task.
+const EVERYDAY: &[&str] = &[
+    "demo", "server", "doctor", "status", "put", "get", "del", "txn", "watch", "lease", "lock", "history",
+    "undo", "kube", "du", "top", "member", "backup", "migrate",
+];
+
+/// The options of the overview.
+const COMMON_OPTIONS: &[(&str, &str)] = &[
+    (
+        "--endpoints <URL,…>",
+        "Client URLs of the members [default: http://127.0.0.1:2379]",
+    ),
+    (
+        "--cacert <FILE>",
+        "CA bundle that verifies the members' certificates",
+    ),
+    ("--cert <FILE>", "Client certificate"),
+    ("--key <FILE>", "Private key of --cert"),
+    ("--user <NAME>", "User name; the command prompts for the password"),
+    ("--timeout <TIME>", "Timeout for the command [default: 5s]"),
+    ("--output json", "Print JSON instead of text"),
+    ("--version", "Print the version"),
+];
+
+const OVERVIEW_END: &str = "
+Examples:
+  almadia demo
+  almadia put color red && almadia get color
+  almadia doctor --endpoints almadia-0.almadia-peers:2379
+
+Run 'almadia help' for all commands, options and exit codes, and 'almadia COMMAND --help' for one command.";
+
+const HELP_START: &str = "{about-with-newline}\n{usage-heading} {usage}\n";
+
 /// Returns the commands of `program` by heading.
 pub fn of(program: &Command) -> impl Iterator<Item = (&'static str, Vec<&Command>)> {
     GROUPS.iter().map(|(heading, names)| {
@@ -38,28 +72,43 @@ pub fn of(program: &Command) -> impl Iterator<Item = (&'static str, Vec<&Command
     })
 }
 
-/// Replaces the flat list of commands in the help of `program`.
-pub fn with_grouped_help(program: Command) -> Command {
-    let (header, literal) = (
-        *program.get_styles().get_header(),
-        *program.get_styles().get_literal(),
-    );
-    let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
-    for (heading, commands) in of(&program) {
-        template += &format!("\n{header}{heading}:{header:#}\n");
-        for command in commands {
-            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            template += &format!("  {literal}{:<11}{literal:#}  {about}", command.get_name());
-            template.extend(
-                command
-                    .get_visible_aliases()
-                    .map(|alias| format!(" [alias: {alias}]")),
-            );
-            template.push('\n');
-        }
+/// Shortens the help of `program` to one screen.
+pub fn with_overview(program: Command) -> Command {
+    let styles = program.get_styles();
+    let (header, literal) = (*styles.get_header(), *styles.get_literal());
+    let commands = EVERYDAY.iter().filter_map(|name| program.find_subcommand(name));
+    let mut template = HELP_START.to_owned() + &section(&program, "Commands", commands);
+    template += &format!("\n{header}Options:{header:#}\n");
+    for (option, about) in COMMON_OPTIONS {
+        template += &format!("  {literal}{option:<19}{literal:#}  {about}\n");
     }
+    program.help_template(template + OVERVIEW_END)
+}
+
+/// Replaces the flat list of commands in the help of `program`, because clap has no headings for them.
+pub fn with_grouped_help(program: Command) -> Command {
+    let header = *program.get_styles().get_header();
+    let mut template = HELP_START.to_owned();
+    template.extend(of(&program).map(|(heading, commands)| section(&program, heading, commands)));
     template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
     program.help_template(template)
+}
+
+fn section<'a>(program: &Command, heading: &str, commands: impl IntoIterator<Item = &'a Command>) -> String {
+    let styles = program.get_styles();
+    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let mut text = format!("\n{header}{heading}:{header:#}\n");
+    for command in commands {
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        text += &format!("  {literal}{:<11}{literal:#}  {about}", command.get_name());
+        text.extend(
+            command
+                .get_visible_aliases()
+                .map(|alias| format!(" [alias: {alias}]")),
+        );
+        text.push('\n');
+    }
+    text
 }
 
 #[cfg(test)]
@@ -83,5 +132,21 @@ mod tests {
             help.contains("--endpoints") && help.contains("Exit codes"),
             "{help}"
         );
+    }
+
+    #[test]
+    fn overview_fits_one_screen_and_names_only_what_exists() {
+        let mut program = crate::AlmadiaCli::command();
+        program.build();
+        let options = Vec::from_iter(program.get_arguments().filter_map(clap::Arg::get_long));
+        for (option, _) in COMMON_OPTIONS {
+            let name = option.trim_start_matches('-').split(' ').next().unwrap();
+            assert!(options.contains(&name), "{option}");
+        }
+        let help = with_overview(program).render_long_help().to_string();
+        assert!(help.lines().count() <= 50, "{help}");
+        for name in EVERYDAY {
+            assert!(help.contains(&format!("\n  {name} ")), "{name}");
+        }
     }
 }

@@ -148,11 +148,11 @@ fn main() -> ExitCode {
         parse(EtcdutlCli::command(), arguments)
             .map(|(program, _)| almadia_client::finish(run_etcdutl(&program)))
     } else {
-        parse(
-            command_groups::with_grouped_help(AlmadiaCli::command()),
-            arguments,
-        )
-        .map(|(program, matches)| run(program, &matches))
+        let command = match arguments.iter().any(|word| word == "help") {
+            true => command_groups::with_grouped_help(AlmadiaCli::command()),
+            false => command_groups::with_overview(AlmadiaCli::command()),
+        };
+        parse(command, arguments).map(|(program, matches)| run(program, &matches))
     };
     outcome.unwrap_or_else(|error| usage::complain(&error))
 }

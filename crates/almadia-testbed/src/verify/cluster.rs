@@ -314,7 +314,7 @@ impl TestCluster {
         }
         if let Err(reason) = self.pay().await {
             tell(format_args!(
-                "almadia: failed to undo an injected fault; check the cluster with 'almadia status': {reason}"
+                "almadia: failed to undo an injected fault; check the cluster with 'almadia doctor': {reason}"
             ));
         }
     }
