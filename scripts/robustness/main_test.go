@@ -27,6 +27,7 @@ var (
 	results = flag.String("results", "", "directory that keeps the logs and histories of failed runs")
 	seed    = flag.Uint64("seed", 0, "selects the scenarios")
 	full    = flag.Bool("full", false, "run all combinations")
+	distant = flag.Bool("distant", false, "give clusters of three uneven delays, so that followers commit")
 	saved   = flag.String("history", "", "the history of a failed run, for TestSavedHistory")
 	plant   = flag.Bool("plant", false, "report the planted lost write as a real one")
 	pairFor = flag.Duration("pair", 0, "TestPair starts runs for this long")
@@ -57,6 +58,7 @@ func TestAlmadia(t *testing.T) {
 		scenarios = []scenario{lostWriteScenario}
 	}
 	for _, s := range scenarios {
+		s.isDistant = *distant && s.members == 3
 		t.Run(s.String(), func(t *testing.T) {
 			_, err := run(t, *almadia, s)
 			require(t, err)

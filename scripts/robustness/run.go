@@ -112,6 +112,11 @@ func disturb(ctx context.Context, c *cluster, s scenario, leaseSet *client.Clien
 
 func injectFaults(ctx context.Context, c *cluster, s scenario) error {
 	calm := func() error {
+		if s.isDistant {
+			if err := c.delayUnevenly(ctx); err != nil {
+				return err
+			}
+		}
 		defer func(until time.Time) { time.Sleep(time.Until(until)) }(time.Now().Add(calmDuration))
 		return c.awaitWrites(ctx, calmWrites)
 	}

@@ -3,6 +3,7 @@
 #
 #   scripts/robustness/run.sh [SEED [TEST-FLAG...]]     for example: run.sh 7 -test.run 'TestAlmadia/KillAll'
 #   scripts/robustness/run.sh SEED -test.run TestPair -pair 30m      two members and a witness
+#   scripts/robustness/run.sh SEED -test.run TestAlmadia -distant    uneven delays, so that followers commit
 #
 #   ALMADIA=FILE            the binary (default: target/debug/almadia)
 #   ALMADIA_ETCD_BIN=FILE   etcd 3.7 for the control run (default: built by scripts/build-etcd.sh)

@@ -14,6 +14,8 @@ type scenario struct {
 	members      int
 	tinyMemory   bool
 	noCompaction bool
+	// Whether the links have uneven delays between the faults.
+	isDistant bool
 	// The store of the witness, if the members have one.
 	witnessBinary string
 }
@@ -37,6 +39,9 @@ func (s scenario) String() string {
 	name := fmt.Sprintf("%s,%s,Size%d", s.workload.name, faultNames(s.faults, "-"), s.members)
 	if s.tinyMemory {
 		name += ",TinyMemory"
+	}
+	if s.isDistant {
+		name += ",Distant"
 	}
 	return name
 }
