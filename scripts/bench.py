@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs a suite of benchmarks: scripts/bench.py SUITE [ARGUMENT...]. Each suite has its own --help.
 
-  figures       one build beside etcd; writes the tables and plots of docs/benchmarks.md and README.md
+  figures       one build beside etcd; writes the tables and plots of docs/benchmarks.md
   versus-etcd   any workload of `almadia bench` beside etcd
   tls           any workload of `almadia bench` with and without TLS
   latency       puts at fixed rates, and beside background work

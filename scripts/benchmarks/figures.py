@@ -1,4 +1,4 @@
-"""Measures one build beside etcd, and writes the tables and plots of docs/benchmarks.md and README.md.
+"""Measures one build beside etcd, and writes the tables and plots of docs/benchmarks.md.
 
     scripts/build-etcd.sh DIR
     ALMADIA_ETCD_BIN=DIR/bin/etcd ALMADIA_ETCDCTL_BIN=DIR/bin/etcdctl scripts/bench.py figures --rounds 3

@@ -9,7 +9,7 @@ from harness import TableRow, markdown
 from lib.outcome import fail
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "docs/benchmarks.md", ROOT / "README.md"]
+PAGES = [ROOT / "docs/benchmarks.md"]
 REGION = re.compile(r"(<!-- figures: (\S+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
