@@ -346,6 +346,8 @@ mod tests {
         let mut cluster = Cluster::new();
         cluster.round(1, 400);
         cluster.flood(30, 400);
+        // The flood's last probe must not be the one that finds the change.
+        (0..40).for_each(|_| _ = cluster.round(300, 400));
         let rounds = Vec::from_iter((0..500).map(|_| cluster.round(300, 1)));
         assert!(longest(&rounds[400..]) < Duration::from_millis(15));
     }
