@@ -4,40 +4,35 @@ import (
 	"context"
 	"math/rand/v2"
 	"regexp"
+	"slices"
 	"time"
 
 	"go.etcd.io/etcd/tests/v3/framework/e2e"
 )
 
-// Delays in milliseconds. Requests are quick and the responses to a leader are slow, so that a follower commits long
-// before its leader does. Equal delays would hide a stale read.
-const (
-	requestDelayMin, requestDelayMax   = 2, 6
-	responseDelayMin, responseDelayMax = 20, 60
-)
-
 var followerHasCommitted = regexp.MustCompile(`(?m)^almadia_follower_commits_total [1-9]`)
 
-// delayUnevenly draws new delays for each direction of each member's proxy. A restart removes them. It returns when a
-// follower has committed by itself.
+// delayUnevenly makes one follower commit long before the two other members do, which still reach each other quickly
+// through the leader's proxy. Equal delays would hide a stale read. A restart removes a member's delays.
 func (c *cluster) delayUnevenly(ctx context.Context) error {
 	leader, err := c.leader(ctx)
 	if err != nil {
 		return err
 	}
-	var follower e2e.EtcdProcess
-	for _, member := range c.Procs {
-		member.PeerProxy().DelayTx(millisecondsBetween(requestDelayMin, requestDelayMax), 0)
-		if member == leader {
-			member.PeerProxy().DelayRx(millisecondsBetween(requestDelayMin, requestDelayMax), 0)
-		} else {
-			member.PeerProxy().DelayRx(millisecondsBetween(responseDelayMin, responseDelayMax), 0)
-			follower = member
-		}
-	}
-	return c.awaitMetric(ctx, "a commit on a follower", follower, followerHasCommitted)
+	followers := slices.DeleteFunc(slices.Clone(c.Procs), func(member e2e.EtcdProcess) bool { return member == leader })
+	rand.Shuffle(len(followers), func(i, j int) { followers[i], followers[j] = followers[j], followers[i] })
+	setDelays(leader, shortDelay(), shortDelay())
+	setDelays(followers[0], shortDelay(), longDelay())
+	setDelays(followers[1], longDelay(), shortDelay())
+	return c.awaitMetric(ctx, "a commit on a follower", followers[0], followerHasCommitted)
 }
 
-func millisecondsBetween(low, high int) time.Duration {
-	return time.Duration(low+rand.IntN(high-low+1)) * time.Millisecond
+// setDelays delays the requests to a member, and its responses.
+func setDelays(member e2e.EtcdProcess, requests, responses time.Duration) {
+	member.PeerProxy().DelayTx(requests, 0)
+	member.PeerProxy().DelayRx(responses, 0)
 }
+
+func shortDelay() time.Duration { return time.Millisecond + rand.N(2*time.Millisecond) }
+
+func longDelay() time.Duration { return 40*time.Millisecond + rand.N(40*time.Millisecond) }
