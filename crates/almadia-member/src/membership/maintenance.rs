@@ -64,6 +64,10 @@ async fn publish(member: &Member) {
         if now == known && !now.is_empty() {
             continue;
         }
+        // The first snapshot is being installed. A new membership would make the leader cancel and repeat its transfer.
+        if now.is_empty() && member.committed().0 > 0 {
+            continue;
+        }
         if !member.must_publish() {
             known = now;
             continue;

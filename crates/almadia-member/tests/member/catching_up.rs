@@ -72,6 +72,28 @@ async fn snapshot_transfer_resumes_after_receiver_crash() {
     assert!(sent < BYTES / 4 * 5, "{sent} bytes were sent for {BYTES}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn joining_member_does_not_cancel_its_own_snapshot() {
+    let (mut world, job_time) = (TestCluster::new(3), SyncLatency::default());
+    world.start_all().await;
+    let leader = world.member(world.leader().await);
+    drop_log(&leader).await;
+    let id = crate::membership::add(&leader, 1, true).await.member;
+    world.admit(id);
+    job_time.set(Duration::from_millis(700));
+    let learner = world
+        .start_with(id, TestStorage::default().with_job_time(job_time))
+        .await;
+    until("the installation has begun", || learner.committed().0 > 0).await;
+    world.record_frames();
+    let is_named = || leader.members().iter().all(|member| !member.info.name.is_empty());
+    until("the learner has caught up", || {
+        is_named() && learner.view().revision() == leader.view().revision()
+    })
+    .await;
+    assert!(snapshot_bytes(&world) < 100, "more than the receipt was sent");
+}
+
 /// Clients would write more than the WAL volume during each installation. They are slowed down, but no put fails.
 #[tokio::test(start_paused = true)]
 async fn follower_catches_up_although_its_installation_outlasts_the_wal_volume() {
