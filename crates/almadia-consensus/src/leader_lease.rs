@@ -20,7 +20,7 @@ use crate::raft::{MetricsReceiver, to_position};
 use crate::saved_term::SavedTerm;
 use crate::state_machine::Raft;
 use almadia_command::planted::Mutant;
-use almadia_command::{LogIndex, MemberId, Term};
+use almadia_command::{LeaseId, LogIndex, MemberId, Term};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -120,11 +120,11 @@ impl LeaderLease {
         self.proof(Announcement::index)
     }
 
-    /// Like [`LeaderLease::leads`], but the index covers only the writes that affect a lease renewal.
-    pub fn leads_for_renewals(&self) -> Option<LeadershipProof> {
+    /// Like [`LeaderLease::leads`], but the index covers only the writes that affect these leases, or any lease.
+    pub fn leads_for_renewals(&self, leases: Option<&[LeaseId]>) -> Option<LeadershipProof> {
         self.proof(|last| match Mutant::RenewalIgnoresAnnouncement.is_planted() {
             true => LogIndex(0),
-            false => last.lease_index,
+            false => last.leases.index_for(leases),
         })
     }
 

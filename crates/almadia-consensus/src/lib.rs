@@ -136,9 +136,12 @@ pub mod internal {
     pub use crate::wire::inspect::announced_position;
     pub use crate::witness::{persist_records, schedule_closure};
 
-    /// Like [`Consensus::leader_lease`](super::Consensus::leader_lease), but the index covers only the writes that affect a
-    /// lease renewal.
-    pub fn renewal_proof(consensus: &super::Consensus) -> Option<super::LeadershipProof> {
-        consensus.lease.leads_for_renewals()
+    /// Like [`Consensus::leader_lease`](super::Consensus::leader_lease), but the index covers only the writes that affect
+    /// the renewal of `leases`, or of any lease.
+    pub fn renewal_proof(
+        consensus: &super::Consensus,
+        leases: Option<&[almadia_command::LeaseId]>,
+    ) -> Option<super::LeadershipProof> {
+        consensus.lease.leads_for_renewals(leases)
     }
 }

@@ -9,9 +9,8 @@ use crate::raft::{RaftLogId, RaftStoredMembership, to_position};
 use crate::raft_handle::RaftHandle;
 use crate::voters::health_of;
 use almadia_command::planted::Mutant;
-use almadia_command::{ClusterVersion, Entry, Kind, LogIndex, Proposal, Term};
-use almadia_store::internal::for_each_put;
-use almadia_wal::{EntryKind, Wal};
+use almadia_command::{ClusterVersion, LogIndex, Term};
+use almadia_wal::Wal;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +22,9 @@ const ROUND_TRIP_MIN: Duration = Duration::from_millis(4);
 
 /// Number of round trips in which an announced entry should commit: one for the network, and one at most for a sync.
 const COMMIT_ROUND_TRIPS: u32 = 2;
+
+/// A read waits for the transfer of all announced entries. This much takes 80 ms at 50 Mbit/s.
+const UNCOMMITTED_BYTES_MAX: usize = 512 * 1024;
 
 /// The leader's task that publishes [`Announcement`]s, which the append streams send.
 pub(crate) struct Announcer {
@@ -67,17 +69,19 @@ impl Announcer {
         };
         let (index, previous) = (to_position(Some(&synced)).0, self.sent.announcement(term));
         let previous = previous.as_ref();
-        let (searched, found) = previous.map_or_else(Default::default, |it| (it.index(), it.lease_index));
+        let searched = previous.map(Announcement::index).unwrap_or_default();
         if index <= committed.max(searched)
+            || self.handle.liveness.unapplied.uncommitted_bytes() > UNCOMMITTED_BYTES_MAX
             || !membership.voter_ids().all(is_prompt)
             || previous.is_some_and(|previous| previous.is_overdue(committed))
         {
             return None;
         }
-        let lease_entry = last_lease_entry(&self.wal, searched.max(committed), index);
+        let mut leases = previous.map(|it| (*it.leases).clone()).unwrap_or_default();
+        leases.extend(&self.wal, committed, searched, index);
         Some(Announcement {
             synced,
-            lease_index: lease_entry.unwrap_or(found.max(committed)),
+            leases: Arc::new(leases),
             membership,
             due_at: Instant::now() + round_trip * COMMIT_ROUND_TRIPS,
             earlier: previous.and_then(|previous| previous.oldest_after(committed)),
@@ -113,40 +117,4 @@ fn committed_quorum(
     };
     let is_supported = handle.view.load().cluster_version() >= ClusterVersion::FOLLOWER_COMMIT;
     (is_current && is_own && is_majority && is_supported).then(|| (membership.clone(), committed))
-}
-
-/// Finds the last entry after `after` and up to `last` that may affect a renewal. In doubt, that is `last`.
-fn last_lease_entry(wal: &Wal, after: LogIndex, last: LogIndex) -> Option<LogIndex> {
-    let read = wal
-        .is_in_memory(after.next())
-        .then(|| wal.read(after.next(), last.next(), usize::MAX));
-    let Some(Ok(entries)) = read else {
-        return Some(last);
-    };
-    let mut commands = entries
-        .into_iter()
-        .filter(|entry| entry.kind == EntryKind::Command);
-    let found = commands.rfind(|entry| {
-        let proposal = Proposal::from_verified_parts(entry.data.clone(), entry.checksum).ok();
-        let decoded = proposal.and_then(|proposal| Entry::decode_bytes(proposal.command()).ok());
-        decoded.is_none_or(|decoded| decoded.command.kind.as_ref().is_some_and(affects_renewals))
-    });
-    found.map(|entry| entry.index)
-}
-
-/// Whether a command can change the leases, or take away the permission to renew one, which covers its keys.
-fn affects_renewals(kind: &Kind) -> bool {
-    match kind {
-        Kind::LeaseGrant(_) | Kind::LeaseRevoke(_) | Kind::Auth(_) | Kind::Import(_) => true,
-        Kind::Put(_) | Kind::Txn(_) => {
-            let mut attaches_key = false;
-            for_each_put(kind, &mut |put| attaches_key |= put.lease != 0);
-            attaches_key
-        }
-        Kind::DeleteRange(_)
-        | Kind::Compact(_)
-        | Kind::LeaseCheckpoint(_)
-        | Kind::Alarm(_)
-        | Kind::Downgrade(_) => false,
-    }
 }

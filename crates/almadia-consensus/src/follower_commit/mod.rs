@@ -7,6 +7,7 @@
 
 mod follower;
 mod leader;
+mod lease_entries;
 
 pub(crate) use follower::FollowerCommit;
 pub(crate) use leader::Announcer;
@@ -14,6 +15,7 @@ pub(crate) use leader::Announcer;
 use crate::raft::{RaftLogId, RaftStoredMembership, to_position};
 use almadia_command::planted::Mutant;
 use almadia_command::{LogIndex, MemberId, Term};
+use lease_entries::LeaseEntries;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -22,8 +24,7 @@ use tokio::time::Instant;
 pub(crate) struct Announcement {
     /// An entry of the leader's term that the leader has synced.
     pub(crate) synced: RaftLogId,
-    /// No later entry up to `synced` affects a lease renewal.
-    pub(crate) lease_index: LogIndex,
+    pub(crate) leases: Arc<LeaseEntries>,
     pub(crate) membership: Arc<RaftStoredMembership>,
     /// When the leader should have committed `synced`.
     due_at: Instant,

@@ -63,6 +63,10 @@ impl UnappliedLog {
         }
     }
 
+    pub(crate) fn uncommitted_bytes(&self) -> usize {
+        self.state().uncommitted.iter().map(|(_, bytes)| bytes).sum()
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.state().committed_bytes
     }

@@ -104,12 +104,13 @@ impl Lessor {
 
     /// Renews leases. Returns `None` if leadership is unconfirmed.
     pub(crate) async fn keep_alive(&self, renewals: &[Renewal]) -> Option<KeepAliveResults> {
-        if !self.is_confirmed() && !Mutant::KeepAliveUnconfirmed.is_planted() {
+        let leases = Vec::from_iter(renewals.iter().map(|renewal| LeaseId(renewal.lease)));
+        if !self.is_confirmed(&leases) && !Mutant::KeepAliveUnconfirmed.is_planted() {
             // An authorized holder has done its part, even if it gives up before the response. Extending a lease is always safe.
             if !Mutant::LeaseTimePassesInOutage.is_planted() {
                 self.renew(renewals.iter().filter(|renewal| renewal.condition.is_none()));
             }
-            let mut confirming = pin!(self.confirm());
+            let mut confirming = pin!(self.confirm(Some(&leases)));
             let prompt = timeout(UNCONFIRMED_MAX, &mut confirming).await;
             if prompt != Ok(Some(())) {
                 // In an outage, the permissions that this member knows are the newest available.
@@ -150,7 +151,7 @@ impl Lessor {
     /// Renews one lease locally and returns its TTL in seconds, or 0 if it does not exist. Returns `None` if leadership
     /// is unconfirmed or a log entry is needed first.
     pub(crate) fn renew_at_once(&self, lease: LeaseId) -> Option<i64> {
-        let leads = renewal_proof(&self.inner.consensus)?;
+        let leads = renewal_proof(&self.inner.consensus, Some(&[lease]))?;
         let mut guard = self.timers();
         let (timers, clock) = guard.as_mut().filter(|(timers, _)| timers.term() == leads.term)?;
         // Loaded under the lock, so that no older view comes after a newer one.
@@ -168,7 +169,7 @@ impl Lessor {
     }
 
     pub(crate) async fn time_left(&self, lease: LeaseId) -> TtlLookup {
-        if self.confirm().await.is_none() {
+        if self.confirm(Some(&[lease])).await.is_none() {
             return TtlLookup::NotLeader;
         }
         let lookup = self.with_timers(|timers, now| match timers.time_left(lease, now) {
@@ -180,7 +181,7 @@ impl Lessor {
 
     /// Returns all leases in order of expiry.
     pub(crate) async fn by_expiry(&self) -> Option<Vec<LeaseId>> {
-        self.confirm().await?;
+        self.confirm(None).await?;
         let lessor = self.clone();
         // A follower's request arrives on the Raft thread, which must not sort a million leases.
         let sorted = self.inner.runtime.spawn(async move {
@@ -191,14 +192,14 @@ impl Lessor {
         sorted.await.ok()?
     }
 
-    /// Confirms leadership and waits until the acknowledged writes that affect leases are applied, so that leases granted
-    /// through other members are visible. Uses the leader lease if possible, and a quorum round trip otherwise.
-    async fn confirm(&self) -> Option<()> {
+    /// Confirms leadership and waits until the acknowledged writes that affect `leases`, or any lease, are applied, so that a
+    /// grant through another member is visible. Uses the leader lease if possible, and a quorum round trip otherwise.
+    async fn confirm(&self, leases: Option<&[LeaseId]>) -> Option<()> {
         let inner = &self.inner;
         let mut standing = inner.consensus.standing();
         standing.borrow_and_update();
         let read_index = || async { inner.consensus.read_index().await.ok() };
-        let index = match renewal_proof(&inner.consensus) {
+        let index = match renewal_proof(&inner.consensus, leases) {
             Some(proof) => proof.committed,
             None => read_index().await?,
         };
@@ -207,8 +208,8 @@ impl Lessor {
     }
 
     /// Returns true if [`Lessor::confirm`] would return immediately.
-    fn is_confirmed(&self) -> bool {
-        let leads = renewal_proof(&self.inner.consensus);
+    fn is_confirmed(&self, leases: &[LeaseId]) -> bool {
+        let leads = renewal_proof(&self.inner.consensus, Some(leases));
         leads.is_some_and(|leads| *self.inner.applied.borrow() >= leads.committed)
     }
 
@@ -219,7 +220,7 @@ impl Lessor {
             let has_leases = !self.inner.consensus.view().leases().is_empty();
             let skips_confirmation =
                 Mutant::RevokeUnconfirmed.is_planted() || Mutant::LeaseTimePassesInOutage.is_planted();
-            if has_leases && !skips_confirmation && self.confirm().await.is_none() {
+            if has_leases && !skips_confirmation && self.confirm(None).await.is_none() {
                 continue;
             }
             if let Some((timers, clock)) = self.timers().as_mut() {

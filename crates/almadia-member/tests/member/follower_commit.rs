@@ -1,6 +1,6 @@
 //! Counts the round trips and syncs of requests when followers commit by themselves.
 
-use almadia_command::{Actor, Kind, LeaseGrant, LeaseId, LeaseRevoke, MemberId};
+use almadia_command::{Actor, Kind, LeaseGrant, LeaseId, LeaseRevoke, MemberId, Put};
 use almadia_member::Member;
 use almadia_member::access::Credentials;
 use almadia_member::internal::{keep_lease_alive_if, renewal_condition};
@@ -148,6 +148,40 @@ async fn reads_and_renewals_do_not_wait_for_puts() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn renewal_waits_only_for_entries_of_its_own_lease() {
+    let regions = Regions::of_three().await;
+    let (leader, follower) = (&regions.leader, &regions.followers[0]);
+    let attach = async |lease| {
+        let (key, value) = ("leased".into(), "v".into());
+        let put = Put {
+            key,
+            value,
+            lease,
+            ..Put::default()
+        };
+        follower.propose(Kind::Put(put).into()).await.unwrap();
+    };
+    let is_prompt = |lease| leader.renew_lease_at_once(LeaseId(lease)).is_some();
+    tokio::join!(attach(2), grant(follower, 9));
+    assert_eq!([1, 2, 9].map(is_prompt), [true, false, false]);
+    sleep(2 * R).await;
+    futures_util::future::join_all((100..1000).map(|lease| grant(follower, lease))).await;
+    assert!(!is_prompt(999), "too many leases for an index each");
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_do_not_wait_for_large_entries_on_a_narrow_link() {
+    let regions = Regions::of_three().await;
+    regions.world.throttle(6_250);
+    let read = async {
+        sleep(R / 2).await;
+        time(regions.leader.read_barrier()).await
+    };
+    let large = regions.leader.propose(put("k", &"v".repeat(1_000_000)));
+    assert_takes(tokio::join!(read, large).0, R);
+}
+
 /// A read must not wait for a sync that takes longer than the round trip which a put saves.
 #[tokio::test(start_paused = true)]
 async fn reads_do_not_wait_for_slow_disks() {
@@ -187,7 +221,7 @@ async fn reads_and_renewals_continue_while_an_announced_entry_cannot_commit() {
     for follower in &regions.followers {
         regions.disks[&follower.id()].set(Duration::from_secs(3600));
     }
-    assert!(timeout(R / 2, grant(&regions.leader, 9)).await.is_err());
+    assert!(timeout(R / 2, grant(&regions.leader, 1)).await.is_err());
     let served = regions.world.ids().into_iter().map(async |id| {
         let member = regions.world.member(id);
         let (value, ttl) = tokio::join!(get(&member, "k"), member.keep_lease_alive(LeaseId(1)));
@@ -206,7 +240,7 @@ async fn reads_wait_and_no_lease_expires_while_an_announced_entry_is_in_doubt() 
     leader.propose(short.into()).await.unwrap();
     regions.world.silence(regions.followers[0].id(), true);
     stalled.set(Duration::from_secs(3600));
-    assert!(timeout(R, grant(leader, 9)).await.is_err());
+    assert!(timeout(R, grant(leader, 1)).await.is_err());
     let condition = renewal_condition(leader, &AnyUser, LeaseId(1)).unwrap();
     let renewal = keep_lease_alive_if(leader, LeaseId(1), condition);
     assert!(matches!(
