@@ -468,9 +468,8 @@ impl Consensus {
         if !vote.committed || vote.leader_id.voted_for != self.handle.own.0 {
             return Err("this member is no longer the leader".to_owned());
         }
-        let sent = outbound::send_snapshot(member, pipe, vote, &self.state).await;
+        let sent = outbound::send_snapshot(member, pipe, vote, &self.state, &self.metrics).await;
         sent.map_err(|error| error.to_string())?;
-        self.metrics.record_snapshot_sent(member);
         Ok(position)
     }
 

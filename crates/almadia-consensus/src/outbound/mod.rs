@@ -276,15 +276,11 @@ impl NetSnapshot<TypeConfig> for PeerClient {
         let sent = tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = snapshot::send(MemberId(peer), pipe, vote, &self.state) => sent,
+            sent = snapshot::send(MemberId(peer), pipe, vote, &self.state, &self.metrics) => sent,
         };
-        match &sent {
-            Ok(_) => {
-                guard.keep_for_catch_up();
-                self.metrics.record_snapshot_sent(MemberId(self.requests.target));
-                self.metrics.snapshots_sent.note(started_at.elapsed());
-            }
-            Err(_) => self.metrics.snapshots_failed.inc(),
+        if sent.is_ok() {
+            guard.keep_for_catch_up();
+            self.metrics.snapshots_sent.note(started_at.elapsed());
         }
         sent
     }

@@ -4,6 +4,7 @@
 //! lacks disk space, it reports how much is free; the leader then garbage-collects its files and may compact history.
 
 use crate::background::{BackgroundJob, Urgency};
+use crate::metrics::RaftMetrics;
 use crate::network::Pipe;
 use crate::purge_guard::PurgeGuards;
 use crate::raft::{RaftVote, TypeConfig};
@@ -98,9 +99,10 @@ fn failure(reason: impl ToString) -> TransferFailure {
     }
 }
 
-/// Logs the end of a transfer when it is dropped, because openraft cancels a transfer by dropping it.
+/// Records the end of a transfer when it is dropped, because openraft cancels a transfer by dropping it.
 struct TransferLog<'a> {
     state: &'a OutboundSnapshotSource,
+    metrics: &'a RaftMetrics,
     peer: MemberId,
     bytes: u64,
     started_at: Instant,
@@ -115,8 +117,10 @@ impl Drop for TransferLog<'_> {
             self.started_at.elapsed().as_millis() as u64,
         );
         let Some(reason) = &self.failure else {
+            self.metrics.record_snapshot_sent(peer);
             return tracing::info!(%peer, bytes, duration_ms, "sent snapshot");
         };
+        self.metrics.snapshots_failed.inc();
         let mut logged = self
             .state
             .logged_failures
@@ -134,9 +138,11 @@ pub async fn send(
     pipe: Pipe,
     vote: RaftVote,
     state: &OutboundSnapshotSource,
+    metrics: &RaftMetrics,
 ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
     let mut log = TransferLog {
         state,
+        metrics,
         peer,
         bytes: 0,
         started_at: Instant::now(),

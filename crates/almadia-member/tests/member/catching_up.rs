@@ -72,8 +72,8 @@ async fn snapshot_transfer_resumes_after_receiver_crash() {
     assert!(sent < BYTES / 4 * 5, "{sent} bytes were sent for {BYTES}");
 }
 
-#[tokio::test(start_paused = true)]
-async fn joining_member_does_not_cancel_its_own_snapshot() {
+/// Returns the leader and a new learner that has begun to install its first snapshot.
+async fn during_first_installation() -> (TestCluster, Member, Member) {
     let (mut world, job_time) = (TestCluster::new(3), SyncLatency::default());
     world.start_all().await;
     let leader = world.member(world.leader().await);
@@ -85,6 +85,12 @@ async fn joining_member_does_not_cancel_its_own_snapshot() {
         .start_with(id, TestStorage::default().with_job_time(job_time))
         .await;
     until("the installation has begun", || learner.committed().0 > 0).await;
+    (world, leader, learner)
+}
+
+#[tokio::test(start_paused = true)]
+async fn joining_member_does_not_cancel_its_own_snapshot() {
+    let (world, leader, learner) = during_first_installation().await;
     world.record_frames();
     let is_named = || leader.members().iter().all(|member| !member.info.name.is_empty());
     until("the learner has caught up", || {
@@ -92,6 +98,17 @@ async fn joining_member_does_not_cancel_its_own_snapshot() {
     })
     .await;
     assert!(snapshot_bytes(&world) < 100, "more than the receipt was sent");
+}
+
+/// openraft drops its transfers when the membership changes.
+#[tokio::test(start_paused = true)]
+async fn cancelled_transfer_counts_as_failed() {
+    let (_world, leader, learner) = during_first_installation().await;
+    let failures = || leader.vitals().consensus.snapshots_failed.get();
+    let (earlier, urls) = (failures(), vec!["http://moved:2380".to_owned()]);
+    leader.update_member(learner.id(), urls).await.unwrap();
+    sleep(Duration::from_millis(10)).await;
+    assert_eq!(failures(), earlier + 1);
 }
 
 /// Clients would write more than the WAL volume during each installation. They are slowed down, but no put fails.
