@@ -38,10 +38,11 @@ impl LeaseEntries {
             Some(Ok(entries)) => entries.into_iter().for_each(|entry| self.add(entry)),
             _ => self.shared = last,
         }
+        self.by_lease.retain(|_, index| *index > self.shared);
         if self.by_lease.len() > LEASES_MAX {
             self.shared = last;
+            self.by_lease.clear();
         }
-        self.by_lease.retain(|_, index| *index > self.shared);
     }
 
     fn add(&mut self, entry: almadia_wal::Entry) {

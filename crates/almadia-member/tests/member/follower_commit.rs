@@ -167,7 +167,7 @@ async fn renewal_waits_only_for_entries_of_its_own_lease() {
     assert_eq!([1, 2, 9].map(is_prompt), [true, false, false]);
     sleep(2 * R).await;
     futures_util::future::join_all((100..1000).map(|lease| grant(follower, lease))).await;
-    assert!(!is_prompt(999), "too many leases for an index each");
+    assert!(!is_prompt(1), "too many leases for an index each");
 }
 
 #[tokio::test(start_paused = true)]
