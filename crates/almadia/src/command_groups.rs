@@ -138,10 +138,18 @@ mod tests {
     fn overview_fits_one_screen_and_names_only_what_exists() {
         let mut program = crate::AlmadiaCli::command();
         program.build();
-        let options = Vec::from_iter(program.get_arguments().filter_map(clap::Arg::get_long));
-        for (option, _) in COMMON_OPTIONS {
-            let name = option.trim_start_matches('-').split(' ').next().unwrap();
-            assert!(options.contains(&name), "{option}");
+        for (option, about) in COMMON_OPTIONS {
+            let name = option.trim_start_matches('-').split(' ').next();
+            let argument = program
+                .get_arguments()
+                .find(|argument| argument.get_long() == name);
+            let argument = argument.expect(option);
+            if let Some(start) = about.find("[default: ") {
+                let defaults = argument.get_default_values().iter();
+                let defaults = defaults.map(|value| format!("[default: {}]", value.display()));
+                let full = argument.get_help().unwrap().to_string() + &String::from_iter(defaults);
+                assert!(full.contains(&about[start..]), "{option}: {full}");
+            }
         }
         let help = with_overview(program).render_long_help().to_string();
         assert!(help.lines().count() <= 50, "{help}");
