@@ -2,7 +2,7 @@
 # Builds the images `server`, `etcd` (the same by etcd's names) and `client`, and pushes them. Running it again does the same again.
 #
 #   REGISTRY=HOST[/PATH]      where to; default: the registry of the kind lab
-#   TAG=0.4.0                 default: the version in Cargo.toml
+#   TAG=0.5.0                 default: the version in Cargo.toml
 #   BINARY=FILE               a static program that is there already (scripts/build-musl.sh makes one); default: built in a
 #                             container from these sources, so that the host needs no Rust
 #   RUST=rust:1.95-alpine     the image in which it is built; scripts/rust-image.sh makes one where none can be pulled

@@ -1,4 +1,4 @@
-# Publishes the release of a tag such as v0.4.0, if the release check and the tests pass.
+# Publishes the release of a tag such as v0.5.0, if the release check and the tests pass.
 #
 # This workflow has not run on GitHub. tests/workflows runs its steps as an ordinary user, with registries on loopback.
 # The only stand-ins there are GitHub's own calls: actions/checkout, mamba-org/setup-micromamba and `gh release create`.

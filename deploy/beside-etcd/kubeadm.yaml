@@ -28,7 +28,7 @@ spec:
       tolerations: [{"effect":"NoSchedule","key":"node-role.kubernetes.io/control-plane","operator":"Exists"}]
       containers:
         - name: follow
-          image: localhost/almadia/server:0.4.0
+          image: localhost/almadia/server:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - backup

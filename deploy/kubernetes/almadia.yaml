@@ -6,7 +6,7 @@ metadata:
   name: almadia
   labels:
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -35,7 +35,7 @@ metadata:
   name: almadia
   labels:
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -49,7 +49,7 @@ metadata:
   name: almadia
   labels:
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 automountServiceAccountToken: false
 ---
 apiVersion: v1
@@ -58,7 +58,7 @@ metadata:
   name: almadia-size
   labels:
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 data:
   cluster-size: '3'
   wished-size: '3'
@@ -69,7 +69,7 @@ metadata:
   name: almadia
   labels:
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 rules:
 - apiGroups:
   - apps
@@ -87,7 +87,7 @@ metadata:
   name: almadia
   labels:
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -103,7 +103,7 @@ metadata:
   labels:
     app.kubernetes.io/component: peers
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -128,7 +128,7 @@ metadata:
   labels:
     app.kubernetes.io/component: client
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -146,7 +146,7 @@ metadata:
   labels:
     app.kubernetes.io/component: member
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
+    app.kubernetes.io/version: 0.5.0
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -199,7 +199,7 @@ spec:
             app.kubernetes.io/component: member
       containers:
       - name: almadia
-        image: localhost/almadia/server:0.4.0
+        image: localhost/almadia/server:0.5.0
         imagePullPolicy: IfNotPresent
         args:
         - server

@@ -21,7 +21,7 @@ spec:
       type: RuntimeDefault
   initContainers:
   - name: wait
-    image: localhost/almadia/server:0.4.0
+    image: localhost/almadia/server:0.5.0
     imagePullPolicy: IfNotPresent
     args:
     - get
@@ -50,7 +50,7 @@ spec:
       readOnlyRootFilesystem: true
   containers:
   - name: test
-    image: localhost/almadia/server:0.4.0
+    image: localhost/almadia/server:0.5.0
     imagePullPolicy: IfNotPresent
     args:
     - check

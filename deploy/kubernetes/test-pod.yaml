@@ -21,7 +21,7 @@ spec:
       type: RuntimeDefault
   containers:
   - name: toolbox
-    image: localhost/almadia/client:0.4.0
+    image: localhost/almadia/client:0.5.0
     imagePullPolicy: IfNotPresent
     command:
     - sleep

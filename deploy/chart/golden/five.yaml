@@ -8,8 +8,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -44,8 +44,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -63,8 +63,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 # Pods that need the token request it in their own spec.
 automountServiceAccountToken: false
 ---
@@ -78,8 +78,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 data:
   # Number of members that bootstrap the cluster; read only when a member starts without data.
   cluster-size: "3"
@@ -97,8 +97,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -125,8 +125,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
   
   annotations:
     example.com/internal: "true"
@@ -155,8 +155,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
   annotations:
     almadia/pod-checksum: sha256-6d308168ff1d253b
 spec:
@@ -216,7 +216,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: almadia
-          image: localhost/almadia/server:0.4.0
+          image: localhost/almadia/server:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -310,8 +310,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     store-client: "true"
   annotations:
     helm.sh/hook: test
@@ -332,7 +332,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -356,7 +356,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -386,8 +386,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     store-client: "true"
   annotations:
     helm.sh/hook: test
@@ -408,7 +408,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -432,7 +432,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - verify

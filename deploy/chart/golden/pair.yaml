@@ -8,8 +8,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -44,8 +44,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   podSelector: { matchLabels: {"app.kubernetes.io/instance":"almadia","app.kubernetes.io/name":"almadia"} }
   policyTypes: [Egress]
@@ -72,8 +72,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -91,8 +91,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 # Pods that need the token request it in their own spec.
 automountServiceAccountToken: false
 ---
@@ -106,8 +106,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 data:
   # Number of members that bootstrap the cluster; read only when a member starts without data.
   cluster-size: "2"
@@ -124,8 +124,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -141,8 +141,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -162,8 +162,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -186,8 +186,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -209,8 +209,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
   annotations:
     almadia/pod-checksum: sha256-0e0f778ad13634d9
 spec:
@@ -268,7 +268,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: almadia
-          image: localhost/almadia/server:0.4.0
+          image: localhost/almadia/server:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -378,8 +378,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -400,7 +400,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -424,7 +424,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -454,8 +454,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -476,7 +476,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -500,7 +500,7 @@ spec:
         readOnlyRootFilesystem: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - verify

@@ -8,8 +8,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -44,8 +44,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -63,8 +63,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 # Pods that need the token request it in their own spec.
 automountServiceAccountToken: false
 ---
@@ -78,8 +78,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 data:
   # Number of members that bootstrap the cluster; read only when a member starts without data.
   cluster-size: "3"
@@ -96,8 +96,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -113,8 +113,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -134,8 +134,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -158,8 +158,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   type: NodePort
   selector:
@@ -182,8 +182,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
   annotations:
     almadia/pod-checksum: sha256-f422c754ca99cfe8
 spec:
@@ -277,7 +277,7 @@ spec:
           - name: ETCD_MAX_TXN_OPS
             value: "256"
           envFrom: []
-          image: localhost/almadia/server:0.4.0
+          image: localhost/almadia/server:0.5.0
           imagePullPolicy: IfNotPresent
           name: restore
           resources:
@@ -301,7 +301,7 @@ spec:
             name: data
       containers:
         - name: almadia
-          image: localhost/almadia/server:0.4.0
+          image: localhost/almadia/server:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -400,8 +400,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   schedule: "5 * * * *"
   concurrencyPolicy: Forbid
@@ -431,7 +431,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: backup
-              image: localhost/almadia/server:0.4.0
+              image: localhost/almadia/server:0.5.0
               imagePullPolicy: IfNotPresent
               terminationMessagePolicy: FallbackToLogsOnError
               securityContext:
@@ -497,8 +497,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -519,7 +519,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -551,7 +551,7 @@ spec:
         readOnly: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -596,8 +596,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -618,7 +618,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -650,7 +650,7 @@ spec:
         readOnly: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - verify

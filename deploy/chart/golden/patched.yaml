@@ -9,8 +9,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     owner: platform
   name: almadia
 spec:
@@ -47,8 +47,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     owner: platform
   name: almadia
 spec:
@@ -83,8 +83,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     owner: platform
   name: almadia-size
 ---
@@ -98,8 +98,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     owner: platform
   name: almadia
 rules:
@@ -123,8 +123,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     owner: platform
   name: almadia
 roleRef:
@@ -146,8 +146,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     owner: platform
   name: almadia-peers
 spec:
@@ -179,8 +179,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     owner: platform
   name: almadia
 spec:
@@ -207,8 +207,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     owner: platform
   name: almadia
 spec:
@@ -289,7 +289,7 @@ spec:
             name: more
         - secretRef:
             name: secrets
-        image: localhost/almadia/server:0.4.0
+        image: localhost/almadia/server:0.5.0
         imagePullPolicy: IfNotPresent
         lifecycle:
           preStop:
@@ -400,8 +400,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     owner: platform
   name: almadia-check
 spec:
@@ -417,7 +417,7 @@ spec:
           fieldPath: metadata.namespace
     - name: ALMADIA_ENDPOINTS
       value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
-    image: localhost/almadia/server:0.4.0
+    image: localhost/almadia/server:0.5.0
     imagePullPolicy: IfNotPresent
     name: test
     resources:
@@ -447,7 +447,7 @@ spec:
           fieldPath: metadata.namespace
     - name: ALMADIA_ENDPOINTS
       value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
-    image: localhost/almadia/server:0.4.0
+    image: localhost/almadia/server:0.5.0
     imagePullPolicy: IfNotPresent
     name: wait
     resources:
@@ -484,8 +484,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     owner: platform
   name: almadia-verify
 spec:
@@ -501,7 +501,7 @@ spec:
           fieldPath: metadata.namespace
     - name: ALMADIA_ENDPOINTS
       value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
-    image: localhost/almadia/server:0.4.0
+    image: localhost/almadia/server:0.5.0
     imagePullPolicy: IfNotPresent
     name: test
     resources:
@@ -531,7 +531,7 @@ spec:
           fieldPath: metadata.namespace
     - name: ALMADIA_ENDPOINTS
       value: http://almadia-0.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-1.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379,http://almadia-2.almadia-peers.$(POD_NAMESPACE).svc.cluster.local:2379
-    image: localhost/almadia/server:0.4.0
+    image: localhost/almadia/server:0.5.0
     imagePullPolicy: IfNotPresent
     name: wait
     resources:

@@ -8,8 +8,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -44,8 +44,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   podSelector: { matchLabels: {"app.kubernetes.io/instance":"almadia","app.kubernetes.io/name":"almadia"} }
   policyTypes: [Egress]
@@ -69,8 +69,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -89,8 +89,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -108,8 +108,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 # Pods that need the token request it in their own spec.
 automountServiceAccountToken: false
 ---
@@ -123,8 +123,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 data:
   # Number of members that bootstrap the cluster; read only when a member starts without data.
   cluster-size: "3"
@@ -141,8 +141,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -158,8 +158,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -178,8 +178,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -202,8 +202,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -227,8 +227,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -251,8 +251,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -274,8 +274,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   replicas: 2
   serviceName: almadia-replica-peers
@@ -333,7 +333,7 @@ spec:
               app.kubernetes.io/component: replica
       containers:
         - name: almadia
-          image: localhost/almadia/server:0.4.0
+          image: localhost/almadia/server:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -448,8 +448,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
   annotations:
     almadia/pod-checksum: sha256-ce44b3e8f77736d1
 spec:
@@ -509,7 +509,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: almadia
-          image: localhost/almadia/server:0.4.0
+          image: localhost/almadia/server:0.5.0
           imagePullPolicy: IfNotPresent
           args:
             - server
@@ -625,8 +625,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   secretName: almadia-peer-tls
   issuerRef: {"name":"ca"}
@@ -646,8 +646,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   secretName: almadia-root-tls
   issuerRef: {"name":"ca"}
@@ -666,8 +666,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   secretName: almadia-server-tls
   issuerRef: {"name":"ca"}
@@ -688,8 +688,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   selector:
     matchLabels:
@@ -714,8 +714,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -736,7 +736,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -766,7 +766,7 @@ spec:
         readOnly: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - check
@@ -813,8 +813,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -835,7 +835,7 @@ spec:
     # A test may start together with the cluster and is not restarted, so it waits for a quorum, with a timeout shorter
     # than that of `helm test`.
     - name: wait
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - get
@@ -865,7 +865,7 @@ spec:
         readOnly: true
   containers:
     - name: test
-      image: localhost/almadia/server:0.4.0
+      image: localhost/almadia/server:0.5.0
       imagePullPolicy: IfNotPresent
       args:
         - verify

@@ -8,8 +8,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   podSelector:
     matchLabels:
@@ -55,8 +55,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   maxUnavailable: 1
   selector:
@@ -74,8 +74,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 # Pods that need the token request it in their own spec.
 automountServiceAccountToken: false
 ---
@@ -89,8 +89,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 data:
   # Number of members that bootstrap the cluster; read only when a member starts without data.
   cluster-size: "3"
@@ -107,8 +107,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -124,8 +124,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -145,8 +145,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -169,8 +169,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   type: ClusterIP
   selector:
@@ -192,8 +192,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
 spec:
   replicas: 1
   selector:
@@ -225,7 +225,7 @@ spec:
         - name: pull
       containers:
         - name: toolbox
-          image: registry.example/almadia/client:0.4.0
+          image: registry.example/almadia/client:0.5.0
           imagePullPolicy: IfNotPresent
           command: [sleep, infinity]
           env:
@@ -267,8 +267,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
   annotations:
     almadia/pod-checksum: sha256-f51220d72b6a6626
 spec:
@@ -433,8 +433,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
@@ -535,8 +535,8 @@ metadata:
     app.kubernetes.io/instance: almadia
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: almadia
-    app.kubernetes.io/version: 0.4.0
-    helm.sh/chart: almadia-0.4.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: almadia-0.5.0
     almadia-client: "true"
   annotations:
     helm.sh/hook: test
