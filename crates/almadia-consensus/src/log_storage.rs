@@ -159,7 +159,9 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         if vote.committed {
             liveness.pacing.leader_established();
         } else {
-            liveness.pacing.voted(started_at.elapsed(), liveness.round_trip());
+            liveness
+                .pacing
+                .voted(vote.term, started_at.elapsed(), liveness.round_trip());
         }
         Ok(())
     }

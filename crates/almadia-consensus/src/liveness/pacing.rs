@@ -3,6 +3,7 @@
 //! openraft starts a pre-vote round after a fixed, randomized timeout. On slow disks an election takes longer than
 //! that, so each new term would cancel the previous one. A member therefore delays its pre-votes based on the measured
 //! sync and round-trip times, backs off after each failed election, and rejects pre-votes just after it has voted.
+//! A candidate needs no such estimate once all its vote requests have ended.
 //!
 //! With slow disks or links, the randomized timeouts also differ too little to prevent split votes. After a failed
 //! election, a member that grants a pre-vote therefore waits for that candidate. If their pre-votes cross, the lower
@@ -11,8 +12,8 @@
 //! Withholding or ignoring a pre-vote is always safe.
 
 use crate::settings::Settings;
-use almadia_command::MemberId;
 use almadia_command::planted::Mutant;
+use almadia_command::{MemberId, Term};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -42,6 +43,18 @@ struct PacingState {
     is_suspended: bool,
     /// The lowest member that was granted a pre-vote since this member voted in an election that has no winner.
     rival: Option<MemberId>,
+    election: Option<Election>,
+}
+
+/// The election in which this member has voted last.
+#[derive(Debug)]
+struct Election {
+    term: Term,
+    /// The time for a winner to be heard, and the backoff.
+    delay: Duration,
+    open_requests: usize,
+    /// The time at which the last of this member's vote requests ended, if none is open.
+    ended_at: Option<Instant>,
 }
 
 impl CampaignPacing {
@@ -54,7 +67,7 @@ impl CampaignPacing {
     }
 
     /// Records that this member has synced a vote for a candidate, which may be itself.
-    pub(crate) fn voted(&self, sync_time: Duration, round_trip: Duration) {
+    pub(crate) fn voted(&self, term: Term, sync_time: Duration, round_trip: Duration) {
         let (mut state, now) = (self.state(), Instant::now());
         let backoff = self.backoff_step * state.elections.min(BACKOFF_STEPS_MAX);
         state.elections = state.elections.saturating_add(1);
@@ -64,6 +77,38 @@ impl CampaignPacing {
         state.campaign_at = Some(now + state.vote_time + backoff);
         // By then the candidate has this vote, and its first heartbeat is here if it won.
         state.grant_at = Some(now + round_trip + self.heartbeat_interval);
+        state.election = Some(Election {
+            term,
+            delay: 2 * round_trip + backoff,
+            open_requests: 0,
+            ended_at: None,
+        });
+    }
+
+    /// Waits for the response to a vote request of `term`. A voter responds only after it has synced its vote, also one
+    /// for another candidate, so the last response ends the wait for the voters' disks.
+    pub(crate) async fn await_vote<T>(&self, term: Term, response: impl Future<Output = T>) -> T {
+        self.update_election(term, |election| {
+            election.open_requests += 1;
+            election.ended_at = None;
+        });
+        let response = response.await;
+        self.update_election(term, |election| {
+            election.open_requests = election.open_requests.saturating_sub(1);
+            election.ended_at = (election.open_requests == 0).then(Instant::now);
+        });
+        response
+    }
+
+    fn update_election(&self, term: Term, update: impl FnOnce(&mut Election)) {
+        if let Some(election) = self
+            .state()
+            .election
+            .as_mut()
+            .filter(|election| election.term == term)
+        {
+            update(election);
+        }
     }
 
     /// Records that a leader was elected, and waits two more heartbeats before campaigning, because earlier ones may
@@ -104,7 +149,10 @@ impl CampaignPacing {
 
     pub(crate) fn may_campaign(&self) -> bool {
         let state = self.state();
-        !state.is_suspended && has_passed(state.campaign_at)
+        let election = state.election.as_ref().filter(|_| state.rival.is_none());
+        let lost_at = election.and_then(|election| Some(election.ended_at? + election.delay));
+        !state.is_suspended
+            && (has_passed(state.campaign_at) || lost_at.is_some_and(|at| at <= Instant::now()))
     }
 
     pub(crate) fn may_grant_pre_vote(&self) -> bool {
@@ -128,11 +176,12 @@ mod tests {
     async fn delay_ms(pacing: &CampaignPacing, sync_ms: u64, round_trip_ms: u64) -> u128 {
         let voted_at = Instant::now();
         pacing.voted(
+            Term(1),
             Duration::from_millis(sync_ms),
             Duration::from_millis(round_trip_ms),
         );
         while !pacing.may_campaign() {
-            tokio::time::advance(Duration::from_millis(10)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
         voted_at.elapsed().as_millis()
     }
@@ -156,7 +205,7 @@ mod tests {
         };
         assert!(!yields_to(4).await, "no election has failed");
         for _ in 0..2 {
-            pacing.voted(Duration::ZERO, Duration::ZERO);
+            pacing.voted(Term(1), Duration::ZERO, Duration::ZERO);
             for (rival, expected) in [(6, false), (4, true), (6, false), (4, false), (3, false)] {
                 assert_eq!(yields_to(rival).await, expected, "rival {rival}");
             }
@@ -172,6 +221,33 @@ mod tests {
             assert_eq!(pacing.may_campaign(), expected);
             tokio::time::advance(Duration::from_millis(500)).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn candidate_waits_for_slow_disks_only_until_its_requests_end() {
+        let after = |ms| tokio::time::sleep(Duration::from_millis(ms));
+        for (term, slowest_ms, expected_ms) in
+            [(1, 100, 200), (1, 2000, 2100), (1, 9000, 3100), (0, 100, 3100)]
+        {
+            let pacing = CampaignPacing::new(Settings::default());
+            let (delay_ms, (), ()) = tokio::join!(
+                biased;
+                delay_ms(&pacing, 3000, 50),
+                pacing.await_vote(Term(term), async {}),
+                pacing.await_vote(Term(term), after(slowest_ms)),
+            );
+            assert_eq!(delay_ms, expected_ms, "term {term}, {slowest_ms} ms");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn candidate_that_has_lost_still_waits_for_a_rival() {
+        let pacing = CampaignPacing::new(Settings::default());
+        pacing.voted(Term(1), Duration::from_secs(3), Duration::ZERO);
+        pacing.await_vote(Term(1), async {}).await;
+        assert!(pacing.may_campaign());
+        pacing.granted_pre_vote(MemberId(4));
+        assert!(!pacing.may_campaign());
     }
 
     #[tokio::test(start_paused = true)]

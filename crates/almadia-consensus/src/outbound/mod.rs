@@ -176,9 +176,10 @@ impl NetVote<TypeConfig> for PeerClient {
         } else {
             VOTE_TIMEOUT
         };
-        self.requests
-            .request_vote(RequestKind::Vote(to_wire(&request)), limit)
-            .await
+        let wire = to_wire(&request);
+        let response = self.requests.request_vote(RequestKind::Vote(wire), limit);
+        let pacing = &self.requests.liveness.pacing;
+        pacing.await_vote(Term(wire.vote.term), response).await
     }
 
     async fn pre_vote(
