@@ -70,6 +70,12 @@ impl FailoverChecker {
         if !is_pair {
             self.0.clear();
         }
+        // A handover that detaches the witness takes a member's vote without a claim.
+        for (id, obligation) in &mut self.0 {
+            if !voters.iter().any(|config| config.contains(id)) && obligation.promise.take().is_some() {
+                obligation.released_by = None;
+            }
+        }
         let located = voters
             .iter()
             .flatten()
