@@ -202,7 +202,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-6701eebfad2af148
+    almadia/pod-checksum: sha256-83e1023d578151dd
 spec:
   replicas: 3
   serviceName: almadia-etcd-peers

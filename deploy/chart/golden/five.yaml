@@ -158,7 +158,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-6d308168ff1d253b
+    almadia/pod-checksum: sha256-0a5d84183b4b52db
 spec:
   replicas: 5
   serviceName: store-peers

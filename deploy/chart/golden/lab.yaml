@@ -184,7 +184,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-3888c35ca037bc4e
+    almadia/pod-checksum: sha256-04b1d7c3dd0251cf
 spec:
   replicas: 3
   serviceName: almadia-peers

@@ -216,7 +216,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-ffd462894d98d1ea
+    almadia/pod-checksum: sha256-c2b5242e5dd5f423
 spec:
   replicas: 3
   serviceName: almadia-peers

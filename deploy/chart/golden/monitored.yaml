@@ -2214,7 +2214,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-805701764cf1c1ee
+    almadia/pod-checksum: sha256-1edf6f5f98bdf8db
 spec:
   replicas: 3
   serviceName: store-peers

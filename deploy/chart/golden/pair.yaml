@@ -212,7 +212,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-0e0f778ad13634d9
+    almadia/pod-checksum: sha256-6d2c3abb318b0cc6
 spec:
   replicas: 2
   serviceName: almadia-peers

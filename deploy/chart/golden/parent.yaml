@@ -185,7 +185,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-f422c754ca99cfe8
+    almadia/pod-checksum: sha256-551a83727d16badb
 spec:
   replicas: 3
   serviceName: almadia-peers

@@ -200,7 +200,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   annotations:
-    almadia/pod-checksum: sha256-ddebea1c5d6fe694
+    almadia/pod-checksum: sha256-f5e57b6b5f53c5d9
     example.com/ticket: "7"
   labels:
     app.kubernetes.io/component: member

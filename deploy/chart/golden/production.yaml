@@ -399,7 +399,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-05ba15ac1802d0cd
+    almadia/pod-checksum: sha256-83e1c999ca7144b3
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -651,7 +651,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: almadia-certificates-fc4934b8
+  name: almadia-certificates-72e99724
   labels:
     app.kubernetes.io/component: certificates
     app.kubernetes.io/instance: almadia

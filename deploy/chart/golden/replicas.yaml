@@ -451,7 +451,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-ce44b3e8f77736d1
+    almadia/pod-checksum: sha256-f73968720f10fd9d
 spec:
   replicas: 3
   serviceName: almadia-peers

@@ -184,7 +184,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-c4669fc44d67f4ff
+    almadia/pod-checksum: sha256-3cdfa2f9f26e4c55
 spec:
   replicas: 0
   serviceName: almadia-peers

@@ -78,7 +78,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-6b608f8914649f63
+    almadia/pod-checksum: sha256-24f5db7343986652
 spec:
   replicas: 1
   serviceName: almadia-peers

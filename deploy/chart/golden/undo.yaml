@@ -302,7 +302,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-20f67a3700c6f93c
+    almadia/pod-checksum: sha256-2d7be982e4a9335f
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -501,7 +501,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: almadia-quotas-0cb52882
+  name: almadia-quotas-e4c66d71
   labels:
     app.kubernetes.io/component: quotas
     app.kubernetes.io/instance: almadia

@@ -223,7 +223,7 @@ metadata:
     app.kubernetes.io/version: 0.5.0
     helm.sh/chart: almadia-0.5.0
   annotations:
-    almadia/pod-checksum: sha256-c2eaefc6b120f8c8
+    almadia/pod-checksum: sha256-4ee5760a010b85f3
 spec:
   replicas: 3
   serviceName: almadia-peers
@@ -462,7 +462,7 @@ spec:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: almadia-backup-1c743c42
+  name: almadia-backup-4a9fe533
   labels:
     app.kubernetes.io/component: backup
     app.kubernetes.io/instance: almadia
