@@ -86,7 +86,8 @@ impl CampaignPacing {
     }
 
     /// Waits for the response to a vote request of `term`. A voter responds only after it has synced its vote, also one
-    /// for another candidate, so the last response ends the wait for the voters' disks.
+    /// for another candidate, so the last response ends the wait for the voters' disks. A failed request counts too, or
+    /// one member that is down would restore that wait.
     pub(crate) async fn await_vote<T>(&self, term: Term, response: impl Future<Output = T>) -> T {
         self.update_election(term, |election| {
             election.open_requests += 1;
