@@ -271,6 +271,8 @@ mutants! {
     PauseIsSilence = "pause-is-silence",
     /// A member that lacks at most 1,000 entries of any size is promoted.
     CaughtUpByCount = "caught-up-by-count",
+    /// A promotion ignores the entries that were appended while the peer confirmed earlier ones.
+    PromotionIgnoresBacklog = "promotion-ignores-backlog",
     /// A member takes part in elections while its claim of the witness is in flight.
     ElectionCancelsClaim = "election-cancels-claim",
     /// A read index does not cover the entries that followers may commit.

@@ -27,6 +27,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 
+/// What the second voter of a pair may lack at its promotion, unless it has just acknowledged more in time.
+const PROMOTION_BACKLOG_BYTES: u64 = 32 * 1024;
+
 /// The latest membership, committed or not, with replication progress if this member is the leader.
 #[derive(Clone, Debug)]
 pub struct MembershipView {
@@ -171,13 +174,12 @@ pub(crate) async fn propose(
     }
     let update = next_membership(&now, &change)?;
     announce(handle, author, seen.term, &change).await?;
-    // Every write will wait for the second voter of a pair, so it must acknowledge the announcement promptly.
     if let MemberChange::GiveVote(id) = change
         && handle.liveness.witness.own().is_some()
         && now.voter_ids().eq([handle.own.0])
         && !Mutant::CaughtUpByCount.is_planted()
     {
-        confirm_caught_up(handle, id).await?;
+        confirm_second_voter(handle, id).await?;
     }
     Ok(to_index(write(handle, seen.term, log_id, update).await?.index))
 }
@@ -263,6 +265,23 @@ async fn write_confirmed(
         MembershipUpdate::Nodes(nodes),
     )
     .await
+}
+
+/// Checks that the promotion of a pair's second voter will commit promptly, because every write will wait for it.
+///
+/// The sole voter accepts writes during a confirmation, and the promotion follows them in the log. The confirmation is
+/// repeated while that backlog grows, which ends when the peer cannot acknowledge it in time.
+async fn confirm_second_voter(handle: &RaftHandle, id: MemberId) -> Result<(), ChangeError> {
+    let (syncs, mut confirmed_bytes) = (&handle.liveness.syncs, PROMOTION_BACKLOG_BYTES);
+    loop {
+        let before = syncs.submitted_bytes();
+        confirm_caught_up(handle, id).await?;
+        let backlog_bytes = syncs.submitted_bytes() - before;
+        if backlog_bytes <= confirmed_bytes || Mutant::PromotionIgnoresBacklog.is_planted() {
+            return Ok(());
+        }
+        confirmed_bytes = backlog_bytes;
+    }
 }
 
 /// Checks that a member promptly responds to a new heartbeat, and acknowledges all that has been proposed.

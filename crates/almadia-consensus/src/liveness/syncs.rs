@@ -26,6 +26,7 @@ struct SyncQueue {
     /// When each write was submitted, and its size, oldest first.
     writes: VecDeque<(Instant, usize)>,
     bytes: usize,
+    submitted_bytes: u64,
     /// Appends wait at this size, because unsynced entries are held in memory. Otherwise the memory of a leader with a
     /// slow disk would grow without bound while its followers commit.
     bytes_max: Option<usize>,
@@ -54,6 +55,12 @@ impl SyncMonitor {
         let mut queue = self.queue();
         queue.writes.push_back((Instant::now(), bytes));
         queue.bytes += bytes;
+        queue.submitted_bytes += bytes as u64;
+    }
+
+    /// The size of all writes since the start.
+    pub(crate) fn submitted_bytes(&self) -> u64 {
+        self.queue().submitted_bytes
     }
 
     /// Records that the oldest write is synced, or has failed. It reads the clock of the current runtime.

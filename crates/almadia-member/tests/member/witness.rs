@@ -318,6 +318,21 @@ async fn flapping_peer_is_promoted_ever_later() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn peer_that_keeps_up_with_large_writes_is_promoted() {
+    let (pair, leader, follower) = Pair::start(true).await;
+    pair.syncs[&follower.id()].set(SECOND / 10);
+    pair.world.isolate(follower.id(), true);
+    reports(&leader, "degraded").await;
+    pair.world.isolate(follower.id(), false);
+    let (healed_at, value) = (Instant::now(), "v".repeat(50_000));
+    while matches!(state(&leader), WitnessState::Degraded(_)) {
+        assert!(healed_at.elapsed() < 3 * SECOND, "the peer is not promoted");
+        leader.propose(put("large", &value)).await.unwrap();
+        sleep(SECOND / 50).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn healthy_pair_needs_no_witness_and_replaces_a_lost_record() {
     let (pair, leader, follower) = Pair::start(true).await;
     pair.store.set_down(true);
