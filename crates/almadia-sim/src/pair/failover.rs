@@ -160,6 +160,8 @@ impl Obligation {
             return Ok(());
         };
         if self.promise.is_none() {
+            // A member may first report protection when its peer's disk already hangs.
+            failure.since_ms = now_ms;
             waivers.waive(self.released_by.unwrap_or(Waiver::Unprotected), LOOK_MS);
             return Ok(());
         }
