@@ -559,7 +559,7 @@ impl SimulationRun {
     }
 
     /// Returns whether the cluster has converged: all members have applied all committed entries and agree on the
-    /// membership, and the cluster version is the latest unless it is pinned.
+    /// membership, none awaits its vote, and the cluster version is the latest unless it is pinned.
     fn is_together(&self) -> bool {
         let end = self.observer.committed_len();
         let members: Vec<_> = self.members().collect();
@@ -579,6 +579,7 @@ impl SimulationRun {
                     && !view.compaction_pending()
                     && status.last_log.0 == end
                     && takes_writes
+                    && !member.awaits_vote()
                     && (is_held || view.cluster_version() == ClusterVersion::LATEST)
             })
     }
