@@ -139,13 +139,19 @@ impl AvailabilityChecker {
     }
 
     fn note_leaving(&mut self, world: &World, waivers: &mut WaiverTimes) {
-        let is_surplus = |machine: &&usize| world.hosts[**machine].is_surplus();
-        let mut leaving = self.serving.keys().filter(is_surplus).peekable();
-        if leaving.peek().is_some() {
+        let now_ms = world.now_ms();
+        let is_leaving = |machine: &usize| {
+            let host = &world.hosts[*machine];
+            // A drain is irreversible, so it outlasts a scale-down that is cancelled.
+            let is_draining = host.member().is_some_and(|member| member.is_stopping());
+            host.is_surplus() || is_draining && self.leaving.contains(&(*machine, now_ms - LOOK_MS))
+        };
+        let leaving: Vec<usize> = self.serving.keys().copied().filter(is_leaving).collect();
+        if !leaving.is_empty() {
             waivers.waive(Waiver::LeavingMember, LOOK_MS);
         }
         self.leaving
-            .extend(leaving.map(|machine| (*machine, world.now_ms())));
+            .extend(leaving.into_iter().map(|machine| (machine, now_ms)));
     }
 
     fn was_sent_to_leaving_member(&self, call: &Call) -> bool {
