@@ -176,7 +176,12 @@ remember
 
 echo "[3] Caída del pod líder"
 kube delete pod "$name-$leader" --force --grace-period=0 >/dev/null 2>&1 || error "No se ha podido eliminar el pod $name-$leader."
-check "$(addresses "$leader")" || error "El cliente falló."
+# A forced deletion returns before the kubelet stops the process, which leads until then.
+deadline=$((SECONDS + wait_seconds))
+while :; do
+    check "$(addresses "$old_leader")" || error "El cliente falló."
+    [ "$leader $term" = "$old_leader $old_term" ] && [ $SECONDS -lt "$deadline" ] || break
+done
 advanced
 ok "$progress"
 returned "$old_leader" || error "El pod $name-$old_leader no vuelve a estar listo."

@@ -35,6 +35,10 @@ if [[ $(<"$STUB_STATE") != *'"stopped": []'* ]]; then fail "a machine was left s
 outcome other-ports 0
 steps 5
 
+# The deleted leader still serves the first client.
+outcome slow-kubelet 0
+steps 5
+
 # The machine of the control plane is not stopped: leadership is moved first.
 outcome leader-on-control-plane 0
 steps 5
@@ -56,6 +60,7 @@ data-lost|0|Los datos se han perdido.
 data-old|0|Los datos se han perdido.
 pods-lost|0|Los pods no vuelven a estar listos.
 client-fails|1|El cliente falló.
+dead-kubelet|2|el líder sigue siendo 1.
 same-leader|2|el líder sigue siendo 1.
 same-term|2|el mandato no avanza
 index-back|2|el índice no avanza
