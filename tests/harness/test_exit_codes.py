@@ -28,6 +28,8 @@ def test_wrong_then_late():
 def test_dies(): os._exit(0)
 @pytest.mark.parametrize("value", [2, 1], ids=[pytest.HIDDEN_PARAM, "on-etcd"])
 def test_worse(value, record_property): record_property("memory", Measurement(value, "MiB", 3, tolerance=0))
+@pytest.mark.parametrize("value", [2, 1], ids=[pytest.HIDDEN_PARAM, "on-etcd"])
+def test_slower(value, record_property): record_property("gap", Measurement(value, "s", 3, 0, depends_on_timing=True))
 def test_timeout(): raise TimeoutError
 @pytest.mark.retry_timeouts
 def test_allowed_timeout(): raise TimeoutError
@@ -42,6 +44,8 @@ CASES = {
     "timeout": (1, "1 failed"),
     "dies --jobs=2": (1, "1 failed"),
     "worse": (1, "1 failed, 1 passed"),
+    "slower": (75, "1 failed, 1 passed"),
+    "slower --jobs=2": (75, "1 failed, 1 passed"),
     "3-4": (1, "no case matches '4'"),
     "-k seed9": (1, "deselected"),
 }
