@@ -15,7 +15,10 @@ print_failure_logs() {
     done
     echo "--- the addresses of the pods, and those that DNS has"
     kubectl get pods,endpointslices --all-namespaces --request-timeout 5s --output wide || true
-    for log in "$2"/{kube-controller-manager,coredns}.log; do
+    echo "--- the volume claims, and why pods were not scheduled"
+    kubectl get persistentvolumeclaims --all-namespaces --request-timeout 5s || true
+    kubectl get events --all-namespaces --request-timeout 5s --field-selector reason=FailedScheduling || true
+    for log in "$2"/{kube-controller-manager,kube-scheduler,coredns}.log; do
         if [ -e "$log" ]; then tail --verbose -n 20 "$log"; fi
     done
     # A container that could not be created has no log of its own.
