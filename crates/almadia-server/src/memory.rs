@@ -108,8 +108,8 @@ impl MemoryLimits {
     }
 }
 
-/// Runs blocking `work` after moving this worker thread's other tasks to another thread.
-fn wait_for_disk(work: &mut dyn FnMut()) {
+/// Runs blocking `work`. A multi-threaded runtime first moves this worker's other tasks to another thread.
+pub(crate) fn wait_for_disk(work: &mut dyn FnMut()) {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),

@@ -4,6 +4,7 @@
 //! the client protocol through [`run_checked`].
 
 mod cpu_limit;
+mod runtimes;
 mod storage;
 
 use crate::clients::{ClientListener, ListenerKind};
@@ -25,21 +26,15 @@ use almadia_member::bootstrap::BootstrapError;
 use almadia_member::node::{Node, NodeError, NodeOptions, Random, StopReason};
 use almadia_member::{Limits, Member};
 use almadia_net::tls::{Acceptor, Certificates, TlsError};
+use runtimes::{ApplyRuntime, PEER_THREADS, RAFT_THREAD, runtime};
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use storage::StorageThreads;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tracing::warn;
-
-/// Thread count of the peer and consensus runtime.
-const PEER_THREADS: usize = 1;
-
-/// The name of that thread. Its runtime's blocking threads, which resolve names and write large frames, are called `peer`.
-const RAFT_THREAD: &str = "raft";
 
 /// Maximum number of concurrent connections on the metrics listener.
 const METRICS_CONNECTIONS_MAX: usize = 256;
@@ -172,7 +167,7 @@ pub fn run_checked(checked: &CheckedConfig, serve: ServeFromStart<'_>) -> Result
         warn!("{warning}");
     }
     let peers = runtime(RAFT_THREAD, PEER_THREADS, None)?;
-    let apply = runtime("apply", 1, None)?;
+    let apply = ApplyRuntime::start().map_err(runtimes::thread_error)?;
     let disk_threads_max = memory::disk_threads_max(config.memory_bytes_max);
     let clients = runtime("client", config.client_threads_count, Some(disk_threads_max))?;
     clients.spawn(cpu_limit::report_changes());
@@ -182,7 +177,7 @@ pub fn run_checked(checked: &CheckedConfig, serve: ServeFromStart<'_>) -> Result
     let end = clients.block_on(serving);
     // The remaining tasks only wait for timers or peers, and must not delay the exit once the log is closed.
     peers.shutdown_background();
-    apply.shutdown_background();
+    drop(apply);
     clients.shutdown_background();
     end.map_err(|error| storage::with_remedy(error, &config.data_dir))
 }
@@ -438,34 +433,6 @@ async fn bind_peers(
     let (urls, local_peer) = (urls.listen_peer.urls.clone(), local_peer.clone());
     let bound = peers.spawn(async move { PeerListener::bind_parsed(&urls, local_peer, tls).await });
     Ok(bound.await.expect("binding neither panics nor is cancelled")?)
-}
-
-/// Builds a runtime with named threads. A thread count of 0 means one per core.
-fn runtime(
-    name: &'static str,
-    threads_count: usize,
-    blocking_threads_max: Option<usize>,
-) -> Result<Runtime, ServerError> {
-    let mut builder = Builder::new_multi_thread();
-    if threads_count > 0 {
-        builder.worker_threads(threads_count);
-    }
-    if let Some(count) = blocking_threads_max {
-        builder.max_blocking_threads(count);
-    }
-    // Workers start first.
-    let started_count = AtomicUsize::new(0);
-    builder.thread_name_fn(
-        move || match (name, started_count.fetch_add(1, Ordering::Relaxed)) {
-            (RAFT_THREAD, PEER_THREADS..) => "peer".to_owned(),
-            _ => name.to_owned(),
-        },
-    );
-    let built = builder.enable_all().build();
-    built.map_err(|cause| ServerError::System {
-        what: "threads",
-        cause,
-    })
 }
 
 /// Aborts the task that accepts peer connections when dropped.

@@ -5,6 +5,7 @@ use crate::config::parse_initial_cluster;
 use almadia_command::{Command, Kind, Put, Range};
 use std::path::Path;
 use std::time::Duration;
+use tokio::runtime::Runtime;
 
 /// Returns URLs with unused local ports.
 fn free_urls(count: usize) -> Vec<String> {
