@@ -1,7 +1,7 @@
 //! Makes the allocator return freed memory sooner if the memory budget is small.
 //!
 //! mimalloc keeps freed memory for a second, which adds about 50 MiB during large writes. It reads its environment
-//! before `main`, and its other interface needs `unsafe`, so the process executes itself again with the variables set.
+//! before `main`, and its other interface needs `unsafe`, so the process executes itself again with the variable set.
 
 use super::{Flags, RawSettings, environment};
 use std::env;
@@ -12,11 +12,6 @@ use std::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
 
 const PURGE_DELAY_VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
-
-/// A thread that frees a block may take its page back, by default without a limit. What other threads free in that page
-/// stays resident until this thread collects it, which adds about 30 MiB when large transactions copy values.
-const RECLAIM_VARIABLE: &str = "MIMALLOC_PAGE_MAX_RECLAIM";
-const RECLAIMED_PAGES_MAX: &str = "4";
 
 /// The delay in milliseconds for budgets below each size. A longer one causes fewer page faults, but even 10 ms keep
 /// 10 MiB or more during large writes.
@@ -33,13 +28,11 @@ pub fn fit_allocator_to_budget(flags: &Flags) {
         && let Some(name) = arguments.next()
         && let Some(program) = own_program(name.as_ref())
     {
-        let pages_max = env::var_os(RECLAIM_VARIABLE).unwrap_or_else(|| RECLAIMED_PAGES_MAX.into());
-        // The member also works with the defaults.
+        // The member also works with the default delay.
         let _ = Command::new(program)
             .arg0(name)
             .args(arguments)
             .env(PURGE_DELAY_VARIABLE, delay_ms)
-            .env(RECLAIM_VARIABLE, pages_max)
             .exec();
         let _ = ignore_broken_pipes();
     }

@@ -148,7 +148,7 @@ async fn member_over_budget_starts_and_accepts_puts_after_deletion_and_compactio
 
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_small_budget_tunes_allocator() {
+async fn only_small_budget_shortens_purge_delay() {
     for (flag, delay_ms) in [
         ("--memory-budget-bytes=64MiB", Some("0")),
         ("--memory-budget-bytes=128MiB", Some("10")),
@@ -160,9 +160,10 @@ async fn only_small_budget_tunes_allocator() {
         let pid = deployment.cluster.pid(0).unwrap();
         let read = |file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap();
         let environment = read("environ");
-        let value = |prefix| environment.split('\0').find_map(|it| it.strip_prefix(prefix));
-        assert_eq!(value("MIMALLOC_PURGE_DELAY="), delay_ms);
-        assert_eq!(value("MIMALLOC_PAGE_MAX_RECLAIM="), delay_ms.and(Some("4")));
+        let found = environment
+            .split('\0')
+            .find_map(|it| it.strip_prefix("MIMALLOC_PURGE_DELAY="));
+        assert_eq!(found, delay_ms);
         assert_eq!(read("comm"), "almadia\n");
     }
 }
