@@ -323,9 +323,11 @@ impl TxnExecutor for RevisionWriter<'_> {
         txn::check_kept(self.state, put)?;
         let (position, provenance) = ((self.main, self.changes), self.provenance);
         let kept = put.ignore_value.then(|| self.state.newest(&put.key)).flatten();
-        let kept = kept
-            .map(|kept| self.state.load(kept).map(Cow::into_owned))
-            .transpose()?;
+        let mut kept = kept.map(Cow::into_owned);
+        if let Some(stub) = kept.as_mut().filter(|kept| kept.is_stub()) {
+            // The put supersedes this version, so caching it would only add to the memory of a large copy.
+            self.state.load_stubs([stub], false)?;
+        }
         let previous = self.add(&put.key, |newest| {
             let live = newest.filter(|newest| !newest.is_tombstone());
             put_over(kept.as_ref().or(live), put, position, provenance)

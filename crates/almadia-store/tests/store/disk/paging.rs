@@ -1,7 +1,7 @@
 //! Tests memory budget enforcement and the I/O cost of reading evicted records.
 
 use crate::disk::common::{TERM, compact, delete, delete_all, noise, put, put_together};
-use almadia_command::{Command, LogIndex, Range, Revision};
+use almadia_command::{Command, Kind, LogIndex, Put, Range, Revision};
 use almadia_disk::{Disk, MemDisk};
 use almadia_store::disk::{DiskStore, Options};
 use almadia_store::watch::{Delivery, EventCursor, KeyRange, Watch, WatchNotification, Watches};
@@ -112,6 +112,20 @@ fn large_dataset_stays_within_budget_across_restart() {
             paged.view().memory()
         );
     }
+}
+
+#[test]
+fn copied_value_is_not_cached() {
+    let mut paged = PagedStore::filled(2000, 2000);
+    let before = paged.paging.blocks_read();
+    paged.apply(&Command::from(Kind::Put(Put {
+        key: key(0).into(),
+        ignore_value: true,
+        ..Put::default()
+    })));
+    assert_eq!(paged.paging.blocks_read() - before, 1);
+    assert_eq!(paged.view().memory().cache_bytes, 0);
+    assert_eq!(paged.view().range(&one(0)).unwrap().records[0].value(), value(0));
 }
 
 /// Mimics Kubernetes: lists all keys, then renews leases and creates events while watching with previous values.
