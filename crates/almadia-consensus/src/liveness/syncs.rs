@@ -50,6 +50,10 @@ impl SyncMonitor {
         self.change(|queue| queue.bytes_max = Some(bytes));
     }
 
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.queue().bytes_max.unwrap_or(usize::MAX)
+    }
+
     /// Records a write. Call it before the WAL can complete the write.
     pub(crate) fn submitted(&self, bytes: usize) {
         let mut queue = self.queue();

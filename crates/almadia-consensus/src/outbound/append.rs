@@ -30,7 +30,8 @@ use tokio::time::Instant;
 /// The maximum number of batches in flight; at this bound no more are taken from openraft.
 const BATCHES_IN_FLIGHT_MAX: usize = 64;
 
-/// Maximum bytes in flight, which bounds the memory of a follower with a slow disk.
+/// Maximum bytes in flight, which bounds the memory of a follower with a slow disk. A small memory budget lowers it to half
+/// of the limit on unsynced writes, on the assumption that the members have similar budgets.
 const BYTES_IN_FLIGHT_MAX: usize = 8 * 1024 * 1024;
 
 /// Response timeout for a stream. It is suspended while the peer reports pending disk syncs.
@@ -62,6 +63,7 @@ struct AppendSession<'s, S> {
     /// The size and previous log index of each in-flight batch, in send order.
     in_flight: VecDeque<(usize, LogIndex)>,
     in_flight_bytes: usize,
+    in_flight_bytes_max: usize,
     started_at: Instant,
     /// Response deadline for the oldest batch in flight.
     deadline: Instant,
@@ -127,6 +129,7 @@ where
             delayed: None,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
+            in_flight_bytes_max: BYTES_IN_FLIGHT_MAX.min(shared.liveness.syncs.bytes_max() / 2),
             started_at: Instant::now(),
             deadline: Instant::now(),
             peer,
@@ -175,7 +178,7 @@ where
         loop {
             let can_send = self.outgoing.is_none()
                 && self.in_flight.len() < BATCHES_IN_FLIGHT_MAX
-                && self.in_flight_bytes < BYTES_IN_FLIGHT_MAX;
+                && self.in_flight_bytes < self.in_flight_bytes_max;
             if self.input.is_none() && self.in_flight.is_empty() && self.delayed.is_none() {
                 return None;
             }

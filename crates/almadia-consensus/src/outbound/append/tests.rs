@@ -53,18 +53,22 @@ fn shared() -> SharedState {
 
 #[tokio::test(start_paused = true)]
 async fn in_flight_batches_are_bounded_in_bytes() {
-    let (mut idle_pipe, (pipe, mut peer)) = (None, Pipe::pair());
     let large = |after| {
         let mut batch = batch(after, 1);
         let proposal = Proposal::new(LEADER, Ticket(after), &vec![0; BYTES_IN_FLIGHT_MAX / 4]);
         batch.entries[0].payload = EntryPayload::Normal(Payload(proposal));
         batch
     };
-    let input = (large(8), stream::iter(9..40).map(large));
-    let session = AppendSession::begin(&mut idle_pipe, (PEER, pipe), input, shared());
-    let mut responses = std::pin::pin!(stream::unfold(Some(session), next));
-    assert!(timeout(A_WHILE, responses.next()).await.is_err());
-    assert_eq!(std::iter::from_fn(|| peer.receive.try_recv().ok()).count(), 4);
+    for (unsynced_bytes_max, batches) in [(usize::MAX, 4), (BYTES_IN_FLIGHT_MAX, 2)] {
+        let (mut idle_pipe, (pipe, mut peer), shared) = (None, Pipe::pair(), shared());
+        shared.liveness.syncs.set_bytes_max(unsynced_bytes_max);
+        let input = (large(8), stream::iter(9..40).map(large));
+        let session = AppendSession::begin(&mut idle_pipe, (PEER, pipe), input, shared);
+        let mut responses = std::pin::pin!(stream::unfold(Some(session), next));
+        assert!(timeout(A_WHILE, responses.next()).await.is_err());
+        let received = std::iter::from_fn(|| peer.receive.try_recv().ok());
+        assert_eq!(received.count(), batches);
+    }
 }
 
 #[tokio::test(start_paused = true)]
