@@ -3,6 +3,8 @@
 //! Paths are matched literally, without percent-decoding or normalization.
 
 use crate::services::reflection;
+use prost::Message;
+use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{DescriptorPool, MessageDescriptor, MethodDescriptor};
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -150,7 +152,10 @@ impl Route {
 fn pool() -> DescriptorPool {
     let mut pool = DescriptorPool::new();
     for bytes in reflection::files() {
-        pool.decode_file_descriptor_proto(bytes)
+        let mut file = FileDescriptorProto::decode(bytes).expect("the build encodes the descriptors");
+        // The positions and comments take most of the memory, and only reflection needs them.
+        file.source_code_info = None;
+        pool.add_file_descriptor_proto(file)
             .expect("the build lays down whole protocol files, each after those it imports");
     }
     pool
