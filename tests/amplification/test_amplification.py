@@ -13,22 +13,12 @@ from .run import HistoryRun
 pytestmark = [pytest.mark.isolated, pytest.mark.retry_timeouts]
 
 
-class MemoryExceeded(AssertionError):
-    """Raised only after all other checks have passed."""
-
-
-# docs/internals/testing.md explains them. Their peaks vary, so they can also pass.
-OVER_THE_MEMORY_LIMIT = [draw_history(5), draw_history(41)]
-KNOWN_FAILURE = pytest.mark.xfail(raises=MemoryExceeded, reason="known to exceed the memory limit")
-
-
 def pytest_generate_tests(metafunc):
     draw, count = (draw_fill, 200) if metafunc.function is test_fill else (draw_history, 52)
     options = metafunc.config.option
     seeds = sorted({*range(1, count + 1), *map(int, filter(str.isdigit, options.cases))})
     plans = [dataclasses.replace(plan, budget_mib=options.budget or plan.budget_mib) for plan in map(draw, seeds)]
-    cases = [pytest.param(plan, marks=KNOWN_FAILURE if plan in OVER_THE_MEMORY_LIMIT else ()) for plan in plans]
-    metafunc.parametrize("plan", cases, ids=seeds)
+    metafunc.parametrize("plan", plans, ids=seeds)
 
 
 def test_history(plan, sandbox, record_property):
@@ -37,8 +27,7 @@ def test_history(plan, sandbox, record_property):
         history.run()
     goal_mib = memory_goal_mib(plan.budget_mib)
     record_property("peak memory", Measurement(history.peak_mib, "MiB", goal_mib))
-    if history.peak_mib > goal_mib:
-        raise MemoryExceeded(f"{history.peak_place} took {history.peak_mib} MiB, more than {goal_mib} MiB")
+    assert history.peak_mib <= goal_mib, f"{history.peak_place} took {history.peak_mib} MiB, more than {goal_mib} MiB"
 
 
 def test_fill(plan, sandbox, record_property):
