@@ -40,6 +40,10 @@ class Round:
         self.victims = [ranks[rank] for _, rank in plan.faults]
         [(fault, _), *more] = plan.faults
         self.causes = [] if more else fault.causes_on_etcd if "etcd" in plan.features else fault.causes
+        ends = self.victims[0], self.site.neighbor(self.victims[0])
+        # etcd does not reveal a broken link between followers. Every stop that doctor allows must still be safe.
+        if "etcd" in plan.features and fault.is_one_link and leader not in ends:
+            self.causes = []
         self.log(f"{sorted(plan.features)}, leader {leader.name}, victims {[one.name for one in self.victims]}")
 
     def run(self) -> None:

@@ -1,5 +1,6 @@
 """`almadia doctor` examines a real etcd, and its advice works there."""
 
+import json
 import shutil
 
 import pytest
@@ -51,7 +52,7 @@ def test_doctor_etcd_peer_certificate(bed, start_etcd):
 def test_doctor_etcd_members(bed, start_etcd):
     """A healthy cluster is only read. Then a follower's disk is slow, and then the follower is dead."""
     doctor = start_etcd(3, slow_disks=True)
-    doctor.allows_only(*bed.cluster)
+    doctor.allows_only(*bed.roles()[1])
     before = bed.cluster.leader().status()
     assert doctor.almadia("doctor").stdout.endswith("no problems found\n")
     leader, (slow, _) = bed.roles()
@@ -100,6 +101,21 @@ def test_doctor_etcd_slow_peer(bed, start_etcd):
     doctor = start_etcd(2, network=True, prepare=lambda _: bed.delay_links(0.06))
     doctor.is_short = False
     doctor.reports("slow_link", "ms to m1", severity="warning")
+
+
+def test_doctor_etcd_follower_link(bed, start_etcd):
+    """etcd reports a cut link between followers as active. The advice for stopping the leader reveals it."""
+    doctor = start_etcd(3, network=True)
+    leader, followers = bed.roles()
+    doctor.allows_only(*followers)
+    for link in bed.both_ways(*followers):
+        link.loss = 1
+    verdict = doctor.almadia("doctor", "--can-stop", leader.name, "-o", "json", check=False)
+    assert verdict.returncode == 1
+    advice = json.loads(verdict.stdout)["can_stop"]["message"].split("'")[1]
+    doctor.paste(f"{advice} --endpoints={doctor.endpoints}")
+    assert not doctor.succeeds("doctor", "--can-stop", leader.name)
+    doctor.reports("cut_off")
 
 
 def test_doctor_etcd_learner(bed, etcd, start_etcd):

@@ -107,8 +107,22 @@ fn judge(
             false => format!("{need}, and cannot rely on {}", names(unhealthy)),
         });
     }
+    let is_reported = |kind| findings.iter().any(|finding| finding.kind == kind);
+    // The status also identifies a leader whose metrics are unavailable.
+    let status = stopped.facts.status.as_ref();
+    let is_leader = stopped.report.raft.is_leader || status.is_some_and(|status| status.leader == stopped.id);
+    if is_leader
+        && is_reported("follower_links_unknown")
+        && let Some(successor) = healthy.first()
+    {
+        return Err(format!(
+            "it is the leader, and etcd does not show whether its followers reach each other; \
+             first run 'etcdctl move-leader {:x}', or add --ignore follower_links_unknown",
+            successor.id
+        ));
+    }
     match missing_proof(cluster, &healthy, stopped) {
-        Some(gap) if findings.iter().any(|finding| finding.kind == "not_inspected") => {
+        Some(gap) if is_reported("not_inspected") => {
             Err(format!("{gap}; to accept that, add --ignore not_inspected"))
         }
         _ => Ok(format!("{need}, and these are healthy: {}", names(healthy))),

@@ -23,12 +23,21 @@ class Fault:
     needs: set[str]
     excludes: set[str]
     flags: list[str]
+    # It affects only the link between the victim and its neighbor.
+    is_one_link: bool
 
 
 def fault(
-    causes: str = "", *, on_etcd: str | None = None, needs: str = "", excludes: str = "", flags: str = ""
+    causes: str = "",
+    *,
+    on_etcd: str | None = None,
+    needs: str = "",
+    excludes: str = "",
+    flags: str = "",
+    is_one_link: bool = False,
 ) -> Callable[[Injector], Fault]:
-    """Each argument is a list of words."""
+    """Each string is a list of words."""
     expected = causes.split(), (causes if on_etcd is None else on_etcd).split()
     features = set(needs.split()), set(excludes.split())
-    return lambda inject: Fault(inject.__name__.replace("_", "-"), inject, *expected, *features, flags.split())
+    settings = *expected, *features, flags.split(), is_one_link
+    return lambda inject: Fault(inject.__name__.replace("_", "-"), inject, *settings)

@@ -30,12 +30,12 @@ def cannot_receive(site: Site, victim: Member) -> Repair:
     return degrade(site, site.bed.links(target=victim), loss=1)
 
 
-@fault("cut_off", needs="network")
+@fault("cut_off", needs="network", is_one_link=True)
 def link_cut(site: Site, victim: Member) -> Repair:
     return degrade(site, site.bed.both_ways(victim, site.neighbor(victim)), loss=1)
 
 
-@fault("cut_off", needs="network")
+@fault("cut_off", needs="network", is_one_link=True)
 def link_one_way(site: Site, victim: Member) -> Repair:
     return degrade(site, site.bed.links(victim, site.neighbor(victim)), loss=1)
 

@@ -21,6 +21,13 @@ pub(super) fn not_inspected(cluster: &ClusterState<'_>) -> Option<Finding> {
         .then(|| Finding::new(if has_failed { Warning } else { Note }, "not_inspected", message))
 }
 
+/// etcd's followers exchange no Raft messages, and its gauge of active peers misses a link that drops all packets.
+pub(super) fn follower_links(cluster: &ClusterState<'_>) -> Option<Finding> {
+    let message = "not checked: the links between etcd's followers, which an election needs";
+    (cluster.etcd_members().next().is_some() && cluster.voter_count() > 2)
+        .then(|| Finding::new(Note, "follower_links_unknown", message))
+}
+
 fn gaps(member: &MemberState<'_>) -> Option<String> {
     let (facts, host) = (member.facts, member.facts.host.as_ref());
     let mut peer_urls = facts.member.iter().flat_map(|member| &member.peer_ur_ls);

@@ -85,5 +85,6 @@ pub(crate) const RULES: &[Rule] = &[
     Rule::Member(symptoms::not_serving),
     Rule::Several(symptoms::recent),
     Rule::Member(members::endpoint_unreachable),
+    Rule::Cluster(coverage::follower_links),
     Rule::Cluster(coverage::not_inspected),
 ];

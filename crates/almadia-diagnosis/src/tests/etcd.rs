@@ -127,3 +127,21 @@ fn nearly_full_quota_is_explained_by_prefixes() {
         "{advice}"
     );
 }
+
+#[test]
+fn leader_must_move_before_it_stops() {
+    let mut facts = etcd("");
+    facts.members[0]
+        .metrics
+        .insert(0, "etcd_server_is_leader 1".to_owned());
+    check(&facts, "", "bc");
+    let mut found = findings(&facts);
+    let message = can_stop(&facts, &found, "a").unwrap().message;
+    assert!(message.contains("'etcdctl move-leader b'"), "{message}");
+    found.retain(|finding| finding.kind != "follower_links_unknown");
+    assert!(can_stop(&facts, &found, "a").unwrap().is_safe);
+
+    let mut facts = etcd("");
+    facts.members[1].status.get_or_insert_default().leader = 0xb;
+    check(&facts, "", "ac");
+}
