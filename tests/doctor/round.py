@@ -23,6 +23,8 @@ OBSERVE_SECONDS = TIMEOUT_SECONDS + SUFFERING_SECONDS + 2.5
 WAIT_SECONDS = 40
 # As a service manager does, the drill kills a member that does not stop.
 STOP_SECONDS = 10
+# An operation that has succeeded this often in a row before the advice must do so again afterwards.
+ADVICE_SUCCESSES = 4
 
 
 class Round:
@@ -136,7 +138,8 @@ class Round:
         """Runs the commands of all findings."""
         self.examine()
         commands = dict.fromkeys(command for finding in self.doctor.findings for command in finding["commands"])
-        before = self.served()
+        # On a slow disk, a request can succeed twice by chance, so the standard is the same before and after.
+        before = self.served() & self.judge.served(0, ADVICE_SUCCESSES)
         for command in commands:
             done = self.doctor.paste(command, check=False)
             self.log(f"{command}: code {done.returncode} {done.stderr}")
@@ -144,7 +147,7 @@ class Round:
             self.counts["commands that a second fault obstructed"] += bool(done.returncode)
             assert not done.returncode or (len(self.victims) > 1 and done.returncode != 2), "the advice does not work"
         if commands:
-            self.expect_service(before, "the advice", count=4)
+            self.expect_service(before, "the advice", ADVICE_SUCCESSES)
 
     def expect_recovery(self) -> None:
         def has_ended() -> bool:
