@@ -80,7 +80,7 @@ pub mod internal {
     pub use crate::disk::retained::filter::ChangeFilter;
     pub use crate::quota::enforce::for_each_put;
     pub use crate::retention::{PolicyOrigin, policy_origin};
-    pub use crate::watch::grace::advance_watch_clock;
+    pub use crate::watch::grace::{advance_watch_clock, report_space_shortage};
 }
 
 #[doc(hidden)]

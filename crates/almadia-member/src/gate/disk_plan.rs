@@ -10,6 +10,9 @@ const EXTRA_SPARE_FILES: u64 = 2;
 /// Free space is ample above this multiple of the headroom. Clients cannot write that much between two slow checks.
 const AMPLE_SPACE_FACTOR: u64 = 16;
 
+/// Watchers release replaced files below this multiple of the free space at which the first puts are rejected.
+const SHORT_SPACE_FACTOR: u64 = 2;
+
 /// A reading of a member's volumes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Volumes {
@@ -58,6 +61,8 @@ pub(crate) struct DiskPlan {
     pub(crate) checkpoint_interval_bytes_max: Option<u64>,
     /// The log has little or no space to grow.
     pub(crate) log_is_short: bool,
+    /// See [`SHORT_SPACE_FACTOR`].
+    pub(crate) store_is_short: bool,
     /// See [`AMPLE_SPACE_FACTOR`].
     pub(crate) is_ample: bool,
     /// The volume with the least free space beyond its headroom.
@@ -99,6 +104,7 @@ impl DiskPlan {
             store_headroom_bytes: data.reopening_bytes(),
             checkpoint_interval_bytes_max: intervals.into_iter().min(),
             log_is_short: demand.spares_fail || wal.free_bytes < wal_bytes_min,
+            store_is_short: data.free_bytes / SHORT_SPACE_FACTOR < data.low_priority_bytes,
             is_ample: is_open && tightest.free_bytes / AMPLE_SPACE_FACTOR >= tightest.bytes,
             tightest,
             short_since_bytes,
@@ -234,6 +240,13 @@ mod tests {
             let found = [headroom, headroom - 1].map(|free| access(shared(free, total), demand()));
             assert_eq!(found, [NoLowPriority, Reserve], "{total} MiB");
         }
+    }
+
+    #[test]
+    fn store_is_short_before_any_put_is_rejected() {
+        let plans = [379, 378].map(|free| DiskPlan::default().next(shared(free, 1024), demand()));
+        let found = plans.map(|plan| (plan.access, plan.store_is_short));
+        assert_eq!(found, [(Everything, false), (Everything, true)]);
     }
 
     #[test]

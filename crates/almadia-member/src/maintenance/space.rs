@@ -4,7 +4,7 @@ use super::{FAST_CHECK_INTERVAL, Maintenance, SharedFiles, TICK};
 use crate::gate::{DiskPlan, SpaceDemand, Volumes, WriteAccess};
 use almadia_command::planted::Mutant;
 use almadia_disk::DiskError;
-use almadia_store::internal::advance_watch_clock;
+use almadia_store::internal::{advance_watch_clock, report_space_shortage};
 use almadia_store::{View, ViewAges};
 use std::mem::replace;
 use std::time::Duration;
@@ -48,6 +48,7 @@ impl Maintenance {
                 state.access()
             });
             self.gate.renew_allowance();
+            report_space_shortage(&self.watches, plan.store_is_short);
             self.wal.leave_free(plan.wal_headroom_bytes);
             self.sizes.deletion_bytes.set(demand.deletion_bytes);
 

@@ -21,6 +21,8 @@ pub(super) struct CompactionGrace {
     views: Retention,
     /// Without a clock, no view is kept.
     has_clock: AtomicBool,
+    /// While the disk is filling up, every check drops all views.
+    lacks_space: AtomicBool,
     /// When a watcher last read one of the views.
     read_at: AtomicU64,
     /// Whether a view was added, or a second has passed, since the views were last checked.
@@ -32,13 +34,26 @@ pub fn advance_watch_clock(hub: &WatchHub, now: Duration) {
     let grace = &hub.shared.grace;
     grace.has_clock.store(true, SeqCst);
     if grace.views.clock.swap(now.as_secs(), SeqCst) < now.as_secs() && !grace.views.is_empty() {
-        // The hub's task drops them, because that can take too long for the caller.
-        grace.is_check_due.store(true, SeqCst);
-        hub.shared.notifier.ring();
+        hub.request_grace_check();
+    }
+}
+
+/// Reports whether the space of replaced files is needed. Watchers then lose their views at once.
+pub fn report_space_shortage(hub: &WatchHub, lacks_space: bool) {
+    let grace = &hub.shared.grace;
+    grace.lacks_space.store(lacks_space, SeqCst);
+    if lacks_space && !grace.views.is_empty() {
+        hub.request_grace_check();
     }
 }
 
 impl WatchHub {
+    /// The hub's task drops the views, because that can take too long for the caller.
+    fn request_grace_check(&self) {
+        self.shared.grace.is_check_due.store(true, SeqCst);
+        self.shared.notifier.ring();
+    }
+
     pub(super) fn begin_grace(&self, before: &Arc<View>, until: Revision) {
         let grace = &self.shared.grace;
         if self.live() > 0 && grace.has_clock.load(SeqCst) {
@@ -73,8 +88,10 @@ impl WatchHub {
         } else {
             GRACE_SECONDS_MAX
         };
-        let needed = self.first_untold();
-        grace.views.release(|age, until| until < needed || age > age_max);
+        let (needed, lacks_space) = (self.first_untold(), grace.lacks_space.load(SeqCst));
+        grace
+            .views
+            .release(|age, until| until < needed || age > age_max || lacks_space);
         grace
             .is_check_due
             .fetch_or(more && !grace.views.is_empty(), SeqCst);

@@ -3,7 +3,7 @@
 use super::*;
 use crate::PagingBudget;
 use crate::disk::{DiskStore, Options};
-use crate::watch::grace::advance_watch_clock;
+use crate::watch::grace::{advance_watch_clock, report_space_shortage};
 use almadia_disk::MemDisk;
 use std::time::Duration;
 
@@ -92,6 +92,17 @@ fn slow_client_holds_the_view_for_a_limited_time() {
 #[test]
 fn memory_pressure_shortens_the_grace_of_a_reading_client() {
     assert_eq!(cancelled_at(1, 2 * BUDGET_BYTES), Some(6));
+}
+
+#[test]
+fn shortage_of_disk_space_ends_the_grace_at_once() {
+    let (store, _unread) = overtaken([on_prefix("a")]);
+    let hub = store.0.watches();
+    hub.dispatch_all();
+    assert!(store.has_compacted_history());
+    report_space_shortage(&hub, true);
+    hub.dispatch_all();
+    assert!(!store.has_compacted_history());
 }
 
 #[test]
