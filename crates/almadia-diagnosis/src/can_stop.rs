@@ -108,10 +108,7 @@ fn judge(
         });
     }
     let is_reported = |kind| findings.iter().any(|finding| finding.kind == kind);
-    // The status also identifies a leader whose metrics are unavailable.
-    let status = stopped.facts.status.as_ref();
-    let is_leader = stopped.report.raft.is_leader || status.is_some_and(|status| status.leader == stopped.id);
-    if is_leader
+    if is_leader(stopped)
         && is_reported("follower_links_unknown")
         && let Some(successor) = healthy.first()
     {
@@ -127,6 +124,12 @@ fn judge(
         }
         _ => Ok(format!("{need}, and these are healthy: {}", names(healthy))),
     }
+}
+
+/// The status also identifies a leader whose metrics are unavailable.
+fn is_leader(member: &MemberState<'_>) -> bool {
+    let status = member.facts.status.as_ref();
+    member.report.raft.is_leader || status.is_some_and(|status| status.leader == member.id)
 }
 
 fn missing_proof(
