@@ -19,6 +19,7 @@ use almadia_member::Member;
 use almadia_member::node::{PeerIdentity, StopReason};
 use almadia_wal::{Wal, Writer};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -85,6 +86,10 @@ struct Incarnation {
     writer: Option<Writer>,
     /// Completion time of the sync in progress.
     sync_at_ms: Option<u64>,
+    /// The duration of a slow storage job that has begun in this step, or zero.
+    slow_job_ms: Arc<AtomicU64>,
+    /// Local time at which the last slow storage job ends. The end of its fault does not interrupt it.
+    slow_job_until_ms: u64,
     number: u64,
     /// Whether the process accepts only the initial cluster version.
     holds_version: bool,
@@ -286,7 +291,12 @@ impl Host {
 
     /// Returns whether the machine is healthy: it has no disk or clock fault and is not shutting down.
     pub fn is_sound(&self, now_ms: u64) -> bool {
-        self.is_intact(now_ms) && self.pace == DiskLatency::default() && !self.load.state().is_busy
+        self.is_intact(now_ms) && !self.has_slow_disk() && !self.load.state().is_busy
+    }
+
+    fn has_slow_disk(&self) -> bool {
+        let is_in_slow_job = |life: &Incarnation| life.clock_ms < life.slow_job_until_ms;
+        self.pace != DiskLatency::default() || self.life.as_ref().is_some_and(is_in_slow_job)
     }
 
     /// Like `is_sound`, but allows a slow disk and expensive entries.
@@ -428,9 +438,10 @@ impl Host {
         let base = runtime.block_on(async { Instant::now() });
         let stop = watch::Sender::new(false);
         let holds_version = now_ms < version_hold::released_at_ms(self.seed);
-        let recovered = Arc::default();
+        let (recovered, slow_job_ms) = (Arc::default(), Arc::default());
         let surroundings = ProcessEnvironment {
             recovered: Arc::clone(&recovered),
+            slow_job_ms: Arc::clone(&slow_job_ms),
             wal_disk: self.wal_disk.clone(),
             budget_bytes: self.budget_bytes,
             features: self.features,
@@ -460,6 +471,8 @@ impl Host {
             stop,
             writer: None,
             sync_at_ms: None,
+            slow_job_ms,
+            slow_job_until_ms: 0,
             number: self.lives,
             holds_version,
             polls: 0,
@@ -634,6 +647,9 @@ impl Host {
                 tokio::time::sleep_until(until).await;
             });
             life.clock_ms = wanted_ms;
+        }
+        if let job_ms @ 1.. = life.slow_job_ms.swap(0, Ordering::Relaxed) {
+            life.slow_job_until_ms = life.clock_ms + job_ms;
         }
         let mut signs = look(&life.signs);
         signs.keeper_ms_max = self.pace.keeper_ms_max;

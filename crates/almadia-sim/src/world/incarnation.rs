@@ -21,6 +21,7 @@ use almadia_store::disk::DiskStore;
 use almadia_store::{PagingBudget, Store};
 use almadia_wal::{LogId, Options, Vote, Wal, Writer};
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -73,6 +74,8 @@ pub(super) struct ProcessEnvironment {
     pub(super) version_max: Option<ClusterVersion>,
     /// Receives the end of the log when it is opened, before the member can campaign.
     pub(super) recovered: Arc<OnceLock<LogEnd>>,
+    /// Receives the duration of each slow storage job when it begins.
+    pub(super) slow_job_ms: Arc<AtomicU64>,
 }
 
 /// The last entry and the vote of a log.
@@ -208,6 +211,7 @@ async fn start(
         recent_bytes: flags.recent_bytes,
         recovered: surroundings.recovered,
         signs: Arc::clone(signs),
+        slow_job_ms: surroundings.slow_job_ms,
         random,
     };
     let node = joining.start(target_size, Box::new(machine)).await?;
@@ -241,6 +245,7 @@ struct SimStorageDriver {
     budget_bytes: Option<u64>,
     recent_bytes: Option<u64>,
     recovered: Arc<OnceLock<LogEnd>>,
+    slow_job_ms: Arc<AtomicU64>,
     signs: SharedProcessState,
     random: Random,
 }
@@ -292,9 +297,14 @@ impl StorageDriver for SimStorageDriver {
     /// Runs storage jobs with simulated latency. A fast disk consumes no random numbers.
     fn drive_store(&mut self, keeper: DiskStore) -> io::Result<StorageHandle> {
         let (signs, random) = (Arc::clone(&self.signs), self.random.clone());
+        let slow_job_ms = Arc::clone(&self.slow_job_ms);
         let pace = move || match look(&signs).keeper_ms_max {
             0 => Duration::ZERO,
-            most => Duration::from_millis(random() % (most + 1)),
+            most => {
+                let ms = random() % (most + 1);
+                slow_job_ms.store(ms, Ordering::Relaxed);
+                Duration::from_millis(ms)
+            }
         };
         Ok(StorageHandle::spawn_slow(keeper, pace))
     }
