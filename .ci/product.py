@@ -11,7 +11,7 @@ PATHS = [
     *("crates", "proto", "Cargo.toml", "Cargo.lock", ".cargo", "rust-toolchain.toml"),
     *("deploy", "Dockerfile", ".dockerignore", "xtask/src/dist*", "scripts/dist*"),
     *("scripts/build-musl.sh", "scripts/build-push.sh", "scripts/lib/images.sh"),
-    *(":(exclude)*.md", ":(exclude,glob)crates/*/tests/**"),
+    *(":(exclude)*.md", ":(exclude,glob)crates/*/tests/**", ":(exclude)crates/almadia-sim"),
 ]
 UNKNOWN = "unknown"
 

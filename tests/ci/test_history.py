@@ -45,7 +45,7 @@ def test_a_pass_outlasts_commits_and_a_shallow_clone_but_no_change_of_the_produc
     ci.sh("echo uncommitted >crates/new.rs")
     ci.run()
     ci.run("--save-history")
-    ci.sh("mkdir -p crates/a/tests; touch crates/README.md crates/a/tests/a.rs")
+    ci.sh("cd crates; mkdir -p a/tests almadia-sim; touch README.md a/tests/a.rs almadia-sim/a.rs")
     ci.commit()
     ci.sh("git clone -q --depth=1 file://$PWD clone")
     monkeypatch.chdir("clone")
