@@ -6,7 +6,7 @@ use crate::captured_log::CapturedLog;
 use crate::random_fills::{compact_all, delete_range};
 use almadia_command::{Command, Compact, Kind};
 use almadia_disk::{Disk, MemDisk};
-use almadia_member::{ClientId, Member, ProposeError, SubmitError};
+use almadia_member::{ClientId, HealthProblem, Member, ProposeError, SubmitError};
 use almadia_test_cluster::{TestCluster, TestStorage, delete, drop_log, get, put};
 use almadia_test_support::TestRng;
 use std::ops::Range;
@@ -223,10 +223,10 @@ async fn full_follower_disk_does_not_affect_other_members() {
         written += 1;
         assert!(written < 2_000, "the follower's log never gets full");
     }
-    until("the follower checks its disk", || full.status().no_space).await;
-    // Until its next health check, it counts as merely low on space, and forwards writes.
-    let is_full = || full.health().problem == Some(almadia_member::HealthProblem::DiskFull);
-    until("the follower checks its health", is_full).await;
+    // It forwards writes until it has measured its free space (every 500 ms) and checked its health (every 100 ms).
+    sleep(Duration::from_millis(700)).await;
+    assert!(full.status().no_space);
+    assert_eq!(full.health().problem, Some(HealthProblem::DiskFull));
     let refused = full.propose(put("refused", "2")).await.unwrap_err();
     assert!(matches!(refused, ProposeError::NoSpace), "{refused}");
 
