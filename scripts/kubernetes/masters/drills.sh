@@ -236,6 +236,9 @@ drill_restore_all() {
     expect_objects "all members are restored from a backup" "$begin"
 }
 
+# The tool exits with 2 without quorum.
+has_one_vote() { { on "$1" corosync-quorumtool -s || true; } | grep -x 'Total votes: *1 *'; }
+
 # The first master is among them, so that it must join like any other.
 drill_two_lost() {
     local machine begin
@@ -248,7 +251,10 @@ drill_two_lost() {
         stop_machine "$machine"
         rm -rf "${work:?}/$machine"
     done
-    if [ "$failover" = pacemaker ]; then step machine-3 quorum; fi
+    if [ "$failover" = pacemaker ]; then
+        wait_for 30 "Corosync notices the loss" has_one_vote machine-3
+        step machine-3 quorum
+    fi
     step machine-3 save
     step machine-3 stop
     step machine-3 restore 'members=$name=https://$address:2380'
