@@ -26,7 +26,8 @@ check() {
 run() {
     export CARGO_TARGET_DIR=$PWD/target/portable CARGO_PROFILE_DEV_OPT_LEVEL=0
     local binary=$CARGO_TARGET_DIR/debug/almadia
-    cargo test --quiet --locked --package almadia-disk --features portable
+    # The portable build has no direct writes.
+    cargo test --quiet --locked --package almadia-disk --features portable -- --skip direct_writes_are_visible
     cargo build --quiet --locked --features almadia-server/portable
     unshare --map-root-user --mount true || skip "/proc cannot be hidden without user namespaces"
     # On Linux, the standard library finds the running program only through /proc/self/exe.
