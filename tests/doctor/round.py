@@ -21,6 +21,8 @@ REPORT_SECONDS = 10
 OBSERVE_SECONDS = TIMEOUT_SECONDS + SUFFERING_SECONDS + 2.5
 # What has not happened by then is wrong, and not merely late.
 WAIT_SECONDS = 40
+# A read spans several periods of a flapping link. Short attempts can all fall into the same phase, and miss the return.
+READ_SECONDS = 10
 # As a service manager does, the drill kills a member that does not stop.
 STOP_SECONDS = 10
 # An operation that has succeeded this often in a row before the advice must do so again afterwards.
@@ -132,7 +134,7 @@ class Round:
         member.spawn()
         self.expect_service(before, f"the restart of {member.name}")
         if was_serving:
-            wait_for("its return", lambda: self.site.root(member).serves_reads(2), WAIT_SECONDS, fail, 1)
+            wait_for("its return", lambda: self.site.root(member).serves_reads(READ_SECONDS), WAIT_SECONDS, fail, 1)
 
     def follow_advice(self) -> None:
         """Runs the commands of all findings."""
