@@ -11,6 +11,7 @@ import contextlib
 import random
 import threading
 import time
+import urllib.error
 
 import pytest
 
@@ -135,7 +136,12 @@ class Round:
         if not current or addresses(current) != addresses(service):
             spec = {"type": "NodePort", "ports": service["spec"]["ports"]}
             spec["clusterIP"] = "" if current else service["spec"]["clusterIP"]
-            Site(self.kubernetes, "default").create("Service", self.victim.name, spec=spec)
+            try:
+                Site(self.kubernetes, "default").create("Service", self.victim.name, spec=spec)
+            except urllib.error.HTTPError as error:
+                # Addresses are assigned at random, so a Service of a concurrent round may have taken one first.
+                if "is already allocated" not in error.reason:
+                    raise
         self.run_for(self.random.uniform(2, 6))
 
     def undo(self):
