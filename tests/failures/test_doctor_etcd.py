@@ -8,7 +8,8 @@ import pytest
 from lib.client import encode, prefix_range
 from lib.cluster import Certificates, MemberSpec
 from lib.outcome import wait_for
-from tests.doctor.site import issue, use_own_certificates
+from lib.sync_delay import HANG
+from tests.doctor.site import ROOT, issue, use_own_certificates
 
 from .doctor import Doctor
 
@@ -65,6 +66,33 @@ def test_doctor_etcd_members(bed, start_etcd):
     slow.kill()
     doctor.reports("member_down", slow.name)
     doctor.allows_only(slow)
+
+
+@pytest.mark.parametrize("has_auth", [False, True])
+def test_doctor_etcd_commit_hangs(bed, start_etcd, has_auth):
+    """A follower's disk hangs during a commit, which blocks its status and logins as well as its reads."""
+    doctor = start_etcd(3, slow_disks=True, flags=["--bcrypt-cost=4"])
+    leader, (hung, _) = bed.roles()
+    if has_auth:
+        leader.add_user(*ROOT)
+        leader.call("auth/enable")
+        leader.log_in(*ROOT)
+        doctor.env["ALMADIA_USER"] = ":".join(ROOT)
+        wait_for("a healthy cluster", doctor.is_healthy)
+    bed.disks[hung].directory = hung.data_dir / "member/snap"
+    bed.delay_syncs(HANG, [hung])
+    leader.put("k")
+    wait_for("a commit", lambda: bed.disks[hung].delayed_count)
+    doctor.allows_only(hung)
+    for endpoints in doctor.endpoints, hung.url:
+        doctor.endpoints = endpoints
+        assert not doctor.is_healthy(), doctor.findings
+        first = doctor.findings[0]
+        assert first["kind"] == "not_serving" and hung.url.endswith(first["endpoint"]), doctor.findings
+    bed.heal()
+    if has_auth:
+        leader.call("auth/disable")
+        leader.token = {}
 
 
 def test_doctor_etcd_history(bed, start_etcd):

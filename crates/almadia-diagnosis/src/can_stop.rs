@@ -153,14 +153,15 @@ fn missing_proof(
     if tested.count() < cluster.survivors_needed() {
         return Some("the other members' reads, disks and links were not all tested");
     }
-    // etcd and earlier releases cannot test their files. Only certificates change without an operator.
+    // etcd and release 0.4.0 cannot test their files. Only certificates change without an operator.
     let mut urls = stopped
         .facts
         .member
         .iter()
         .flat_map(|member| member.peer_ur_ls.iter().chain(&member.client_ur_ls));
     let has_tls = urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"));
-    let needs_test = has_tls || stopped.has_full_report();
+    let is_earlier_release = stopped.facts.host.is_some() && !stopped.has_full_report();
+    let needs_test = has_tls || !(cluster.is_etcd() || is_earlier_release);
     (needs_test && stopped.presence == Presence::Running && stopped.restart_error().is_none())
         .then_some("the files that its restart needs were not tested")
 }

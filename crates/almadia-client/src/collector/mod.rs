@@ -8,7 +8,7 @@ mod observe;
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use almadia_diagnosis::internal::{READ_TEST_MAX, cluster_id};
+use almadia_diagnosis::internal::cluster_id;
 use almadia_diagnosis::{is_running, member_id};
 use almadia_proto::almadia_v1::admin_client::AdminClient;
 use almadia_proto::almadia_v1::diagnosis_client::DiagnosisClient;
@@ -16,16 +16,17 @@ use almadia_proto::almadia_v1::member_health_client::MemberHealthClient;
 use almadia_proto::almadia_v1::retention_client::RetentionClient;
 use almadia_proto::almadia_v1::usage_client::UsageClient;
 use almadia_proto::almadia_v1::{
-    ClusterFacts, ClusterRequest, ClusterResponse, InspectRequest, MemberFacts, MemberHealthRequest,
-    RetentionGetRequest, SlowRequest, TopRequest,
+    ClusterFacts, ClusterRequest, ClusterResponse, FailureCause, InspectRequest, MemberFacts,
+    MemberHealthRequest, RetentionGetRequest, SlowRequest, TopRequest,
 };
 use almadia_proto::etcdserverpb::cluster_client::ClusterClient;
 use almadia_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use almadia_proto::etcdserverpb::{Member, MemberListRequest, StatusRequest};
+use almadia_proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse, StatusRequest};
 use almadia_proto::internal::ServerError;
 use almadia_proto::message;
 use futures_util::future::{join_all, select_ok};
 use tokio::time::{Instant, timeout, timeout_at};
+use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 pub(crate) use self::observe::{backup_job, scrape};
@@ -200,11 +201,12 @@ async fn ask(
     let login = cluster.login().filter(|login| !login.is_pending());
     let connection = login::connection(login.as_deref(), &channel).await;
     let connection = connection.map_err(|status| RequestFailure::from(&status))?;
-    Ok(Box::pin(ask_services(cluster, connection, scope, deadline)).await)
+    Ok(Box::pin(ask_services(cluster, &channel, connection, scope, deadline)).await)
 }
 
 async fn ask_services(
     cluster: &Cluster,
+    channel: &Channel,
     connection: Connection,
     scope: Scope,
     deadline: Instant,
@@ -222,8 +224,20 @@ async fn ask_services(
         };
     }
     let peers = scope == Scope::Peers;
-    let (inspected, status, health, activity, slow, retention, leader_view, listed) = tokio::join!(
-        call!(Tests: DiagnosisClient.inspect(message!(InspectRequest { peers }))),
+    // The read does not wait for the other calls, which hang whenever etcd's disk hangs during a commit.
+    let tests = async {
+        let (inspected, listed) = tokio::join!(
+            call!(Tests: DiagnosisClient.inspect(message!(InspectRequest { peers }))),
+            call!(Tests: ClusterClient.member_list(MemberListRequest::default())),
+        );
+        let read_test = match needs_read(&inspected, &listed) && Instant::now() < deadline {
+            true => observe::test_read(cluster.login().as_deref(), channel, deadline).await,
+            false => None,
+        };
+        (inspected, listed, read_test)
+    };
+    let ((inspected, listed, read_test), status, health, activity, slow, retention, leader_view) = tokio::join!(
+        tests,
         call!(Tests: MaintenanceClient.status(StatusRequest {})),
         call!(Health: MemberHealthClient.get(MemberHealthRequest::default())),
         call!(Tests: UsageClient.top(message!(TopRequest { limit: 10 }))),
@@ -233,33 +247,37 @@ async fn ask_services(
             LEADER_VIEW_MAX,
             call!(Tests: AdminClient.cluster(ClusterRequest {}))
         ),
-        call!(Tests: ClusterClient.member_list(MemberListRequest::default())),
     );
-    let mut report = EndpointReport {
-        listed: listed.unwrap_or_default().members,
-        ..EndpointReport::default()
-    };
+    let mut report = EndpointReport::default();
     match inspected {
         Ok(facts) => {
             (report.own, report.cluster) = (facts.members.first().cloned().unwrap_or_default(), facts)
         }
         Err(_) if scope < Scope::Tests => report.own.health = health.ok(),
-        Err(status) => {
+        Err(refusal) => {
+            // These calls replace the inspection, so their timeout is its timeout.
+            let mut failures = status.as_ref().err().into_iter().chain(listed.as_ref().err());
+            let late = failures.find(|failure| failure.code() == Code::DeadlineExceeded);
+            let failure = late.unwrap_or(&refusal);
             (report.own.health, report.own.activity) = (health.ok(), activity.ok());
-            report.own.inspection_error = explain(cluster, &status).to_owned();
-            report.own.inspection_error_cause = RequestFailure::from(&status).cause.into();
+            report.own.inspection_error = explain(cluster, failure).to_owned();
+            report.own.inspection_error_cause = RequestFailure::from(failure).cause.into();
         }
     }
     (report.own.status, report.own.slow_requests) = (status.ok(), slow.ok());
-    // A read that is cut short would prove nothing.
-    let has_time = deadline - Instant::now() >= READ_TEST_MAX.min(cluster.timeout() / 2);
-    // A learner rejects linearizable reads, and a member list too.
-    if report.own.read_test.is_none() && !report.listed.is_empty() && has_time {
-        report.own.read_test = observe::test_read(connection, deadline).await;
-    }
+    report.own.read_test = read_test.or(report.own.read_test);
+    report.listed = listed.unwrap_or_default().members;
     report.cluster.retention = retention.ok();
     report.cluster.leader_view = leader_view.ok().and_then(Result::ok);
     report
+}
+
+/// A learner rejects linearizable reads, which would count as failed requests, and it rejects a member list too.
+fn needs_read(inspected: &Result<ClusterFacts, Status>, listed: &Result<MemberListResponse, Status>) -> bool {
+    let own = inspected.as_ref().ok().and_then(|facts| facts.members.first());
+    let failure = listed.as_ref().err();
+    own.is_none_or(|own| own.read_test.is_none())
+        && failure.is_none_or(|failure| ServerError::LoginRequired.matches(failure.message()))
 }
 
 async fn until<T>(
@@ -316,6 +334,19 @@ fn extract_foreign(reports: &mut Vec<EndpointReport>) -> Vec<MemberFacts> {
     foreign.map(|report| report.own).collect()
 }
 
+/// Completes a member's facts with those that a peer has relayed, which hide no failure that this client has seen.
+fn with_relayed(direct: MemberFacts, mut facts: MemberFacts) -> MemberFacts {
+    if direct.inspection_error_cause() == FailureCause::Timeout {
+        facts.inspection_error_cause = direct.inspection_error_cause;
+        facts.inspection_error = direct.inspection_error;
+    }
+    let failed_read = direct.read_test.filter(|test| !test.error.is_empty());
+    facts.read_test = failed_read.or(facts.read_test);
+    (facts.endpoint, facts.status) = (direct.endpoint, direct.status);
+    (facts.error, facts.error_cause) = (direct.error, direct.error_cause);
+    facts
+}
+
 /// Returns one entry for each member, followed by the endpoints that belong to none.
 fn merge(cluster: &Cluster, mut reports: Vec<EndpointReport>) -> ClusterFacts {
     let foreign = extract_foreign(&mut reports);
@@ -352,9 +383,7 @@ fn merge(cluster: &Cluster, mut reports: Vec<EndpointReport>) -> ClusterFacts {
         if own.host.is_none()
             && let Some(relayed) = relayed.find(|facts| member_id(facts) == Some(member.id))
         {
-            let direct = std::mem::replace(&mut own, relayed.clone());
-            (own.endpoint, own.error, own.status) = (direct.endpoint, direct.error, direct.status);
-            own.error_cause = direct.error_cause;
+            own = with_relayed(own, relayed.clone());
         }
         if own.error.is_empty() {
             own.advertised_error = advertised_error;
@@ -381,7 +410,7 @@ mod tests {
     use super::*;
     use crate::global::GlobalOptions;
     use crate::login::{Login, LoginArguments};
-    use almadia_proto::almadia_v1::FailureCause;
+    use almadia_proto::almadia_v1::TestResult;
 
     /// `--can-stop` counts no member with this cause as healthy, although the message is about the login.
     #[tokio::test(start_paused = true)]
@@ -402,6 +431,7 @@ mod tests {
         let connection = login::connection(None, &channel).await.unwrap();
         let own = ask_services(
             &cluster,
+            &channel,
             connection,
             Scope::Tests,
             Instant::now() + cluster.timeout(),
@@ -410,5 +440,25 @@ mod tests {
         .own;
         assert!(own.inspection_error.starts_with("no login has succeeded"));
         assert_eq!(own.inspection_error_cause(), FailureCause::Timeout);
+    }
+
+    #[test]
+    fn relayed_facts_hide_no_direct_failure() {
+        let tested = |error: &str| {
+            Some(message!(TestResult {
+                error: error.to_owned()
+            }))
+        };
+        let relayed = message!(MemberFacts {
+            read_test: tested("")
+        });
+        let mut direct = message!(MemberFacts {
+            inspection_error: "the tests require the role root".to_owned()
+        });
+        assert_eq!(with_relayed(direct.clone(), relayed.clone()), relayed);
+        direct.inspection_error = NO_RESPONSE.to_owned();
+        direct.set_inspection_error_cause(FailureCause::Timeout);
+        direct.read_test = tested(NO_RESPONSE);
+        assert_eq!(with_relayed(direct.clone(), relayed), direct);
     }
 }

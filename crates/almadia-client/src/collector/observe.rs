@@ -13,11 +13,13 @@ use almadia_proto::message;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Code;
+use tonic::transport::Channel;
 
 use super::{RESPONSE_BYTES_MAX, until};
 use crate::error_class::without_origin;
 use crate::global::Address;
-use crate::login::Connection;
+use crate::login::{self, Login};
+use crate::request_failure::NO_RESPONSE;
 use crate::security::Security;
 use crate::startup_probe;
 
@@ -77,19 +79,30 @@ pub(super) async fn complete(
 }
 
 /// Returns `None` if the member rejects the read without trying it, for lack of a login.
-pub(super) async fn test_read(connection: Connection, deadline: Instant) -> Option<TestResult> {
+pub(super) async fn test_read(
+    login: Option<&Login>,
+    channel: &Channel,
+    deadline: Instant,
+) -> Option<TestResult> {
+    let limit = || deadline.min(Instant::now() + READ_TEST_MAX);
+    // A login that has failed so far is part of the test. The copy keeps its token from the other calls.
+    let pending = login.filter(|login| login.is_pending()).map(Login::without_token);
+    let Ok(connection) = timeout_at(limit(), login::connection(pending.as_ref().or(login), channel)).await
+    else {
+        let error = format!("the login {NO_RESPONSE}");
+        return Some(message!(TestResult { error }));
+    };
     let request = RangeRequest {
         key: READ_TEST_KEY.into(),
         count_only: true,
         ..RangeRequest::default()
     };
-    let deadline = deadline.min(Instant::now() + READ_TEST_MAX);
-    let error = match until(deadline, KvClient::new(connection).range(request)).await {
+    let error = match until(limit(), KvClient::new(connection.ok()?).range(request)).await {
         Ok(_) => String::new(),
         // The permissions are checked after the member has caught up.
         Err(status) if status.code() == Code::PermissionDenied => String::new(),
         Err(status) if ServerError::LoginRequired.matches(status.message()) => return None,
-        Err(status) if crate::login::is_outdated(status.message()) => return None,
+        Err(status) if login::is_outdated(status.message()) => return None,
         Err(status) => without_origin(status.message()).to_owned(),
     };
     Some(message!(TestResult { error }))

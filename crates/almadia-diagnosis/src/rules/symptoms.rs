@@ -46,11 +46,13 @@ const KINDS: [(SymptomKind, &str, &str, &str); 9] = [
 pub(super) fn not_serving(_: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
     // A member that is too busy to report its tests would otherwise have no symptom at all.
     let is_late = member.report.inspection_error_cause == FailureCause::Timeout;
-    let error = member
-        .read_error()
-        .or(is_late.then_some(&*member.facts.inspection_error))
-        .filter(|error| !error.is_empty() && member.is_working())?;
-    Some(member.fault("not_serving", format!("does not complete a linearizable read: {error}")).advise(
+    let predicate = match member.read_error().filter(|error| !error.is_empty()) {
+        _ if !member.is_working() => return None,
+        Some(error) => format!("does not complete a linearizable read: {error}"),
+        None if is_late => format!("does not report its state: {}", member.facts.inspection_error),
+        None => return None,
+    };
+    Some(member.fault("not_serving", predicate).advise(
         "wait if it has just returned. Otherwise it does not receive or apply entries, or the leader lacks a quorum: \
          check its CPU, its disk, and the MTU of the path to the leader",
     ))

@@ -20,6 +20,9 @@ fn survivor_must_have_served_and_synced() {
     assert!(!has_served(&facts));
     facts.members[2].inspection_error = "timed out waiting for a response".to_owned();
     check(&facts, "not_serving:c not_inspected?", "c");
+    // A peer has relayed the tests, but this client got no response.
+    facts.members[2].read_test = tested("");
+    check(&facts, "not_serving:c not_inspected?", "c");
     facts = healthy();
     host(&mut facts, 2).sync_ms = None;
     check(&facts, "", "c");
@@ -32,6 +35,10 @@ fn stopped_member_must_be_able_to_return() {
     check(&facts, "cannot_restart:b", "ac");
     host(&mut facts, 1).restart_test = None;
     check(&facts, "", "abc");
+    // Without a report, the release is unknown.
+    let report = facts.members[1].host.take();
+    check(&facts, "", "");
+    facts.members[1].host = report;
     facts.members[1].limits.push(Default::default());
     check(&facts, "", "ac");
     facts.members[1].limits.clear();
