@@ -88,6 +88,17 @@ def test_doctor_damaged_wal(bed):
     assert "the WAL is corrupt" in doctor.almadia("doctor", "--can-stop", hidden.name, check=False).stdout
 
 
+def test_doctor_idle_disk_fails(bed):
+    """No write has met the error yet, so the member still serves reads."""
+    bed.start(1, slow_disks=True)
+    member, doctor = bed.cluster[0], Doctor(bed)
+    wait_for("a healthy cluster", doctor.is_healthy)
+    bed.disks[member].fails = True
+    assert not doctor.is_healthy() and doctor.kinds()[0] == "unhealthy", doctor.findings
+    bed.disks[member].fails = False
+    doctor.ends()
+
+
 def test_doctor_moved_member(bed):
     doctor, _, moved, _ = begin(bed)
     moved.kill()

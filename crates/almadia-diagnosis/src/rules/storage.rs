@@ -142,10 +142,15 @@ pub(super) fn corruption(_: &ClusterState<'_>, member: &MemberState<'_>) -> Opti
     })
 }
 
-/// Reports the health problems that have no rule of their own.
+/// Reports the health problems that have no rule of their own, and a disk error that no write has met yet.
 pub(super) fn unhealthy(cluster: &ClusterState<'_>, member: &MemberState<'_>) -> Option<Finding> {
-    let Some(HealthProblem::Other(description)) = &member.report.storage.problem else {
-        return None;
+    let host = member.facts.host.as_ref();
+    let description = match &member.report.storage.problem {
+        Some(HealthProblem::Other(description)) => description.clone(),
+        _ => format!(
+            "a test sync fails: {}",
+            host.filter(|host| !host.sync_error.is_empty())?.sync_error
+        ),
     };
     disk_full(cluster, member).is_none().then(|| {
         member

@@ -10,6 +10,7 @@ use almadia_server::internal::FailedHandshakes;
 use almadia_server::peers::{RESOLVE_MAX, Resolve, SystemResolver};
 use futures_util::future::join_all;
 use prost::Message;
+use rustix::io::Errno;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -27,7 +28,7 @@ pub(super) struct HostInspection {
     flags: Flags,
     data_dir: PathBuf,
     settings: Vec<String>,
-    sync_test: BlockingTest<Duration>,
+    sync_test: BlockingTest<Result<Duration, String>>,
     restart_test: BlockingTest<Result<(), String>>,
 }
 
@@ -73,15 +74,24 @@ impl HostInspection {
             .iter()
             .flat_map(|peer| peer.info.peer_urls.iter().map(|url| look_up(peer.id.get(), url)));
         let lookups = join_all(lookups);
-        let ((fastest, pending_for), (restart, _), failures) = tokio::join!(
-            // A test that fails, as on a full disk, has no result.
-            self.sync_test
-                .run(move |result| drop(test_syncs(&data_dir, &result))),
+        let ((synced, pending_for), (restart, _), failures) = tokio::join!(
+            self.sync_test.run(move |result| {
+                // A lack of space or of file descriptors has a finding of its own, and leaves the test without a result.
+                if let Err(error) = test_syncs(&data_dir, &result)
+                    && matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::ROFS))
+                {
+                    result.send_replace(Some(Err(error.to_string())));
+                }
+            }),
             self.restart_test
                 .run(move |result| drop(result.send(restart_test::run(&flags)))),
             lookups
         );
         let mut facts = HostFacts::default();
+        let fastest = synced.transpose().unwrap_or_else(|error| {
+            facts.sync_error = error;
+            None
+        });
         facts.is_sync_pending = pending_for.is_some() && fastest.is_none();
         facts.sync_ms = fastest.or(pending_for).map(|time| time.as_millis() as u64);
         if let Some(outcome) = restart {
@@ -120,7 +130,7 @@ impl<T: Clone + Send + Sync + 'static> BlockingTest<T> {
 }
 
 /// Syncs a file without a name, which a crash cannot leave behind.
-fn test_syncs(data_dir: &Path, result: &watch::Sender<Option<Duration>>) -> io::Result<()> {
+fn test_syncs(data_dir: &Path, result: &watch::Sender<Option<Result<Duration, String>>>) -> io::Result<()> {
     let wal_dir = almadia_data_dir::recorded_wal_dir(data_dir);
     let mut file = tempfile::tempfile_in(wal_dir.as_deref().unwrap_or(data_dir))?;
     let mut fastest = Duration::MAX;
@@ -129,7 +139,7 @@ fn test_syncs(data_dir: &Path, result: &watch::Sender<Option<Duration>>) -> io::
         file.write_all(&[1; 512])?;
         file.sync_data()?;
         fastest = fastest.min(began.elapsed());
-        result.send_replace(Some(fastest));
+        result.send_replace(Some(Ok(fastest)));
     }
     Ok(())
 }
