@@ -181,6 +181,28 @@ def test_source_of_twin_is_refused(saved):
     assert member.get("/app/database") == "staging"
 
 
+def test_unreadable_end_of_archive_is_no_evidence(start_cluster, etcd):
+    """Only the archive's end reveals the twin."""
+    cluster = start_cluster(1, binary=etcd)
+    member, archive = cluster[0], cluster.root / "archive"
+    member.put("/app/database", "first")
+    with BackupJob(follow_command(cluster.endpoints, "archive"), cluster.root) as job:
+        job.wait_until_archived(2)
+        for value in "staging", "staging again", "staging once more", "staging mistake":
+            job.wait_until_archived(member.put("/app/database", value))
+    # Without its newest chunk, the archive would merely end earlier.
+    chunk = sorted(archive.rglob("*.chunk"))[-2]
+    chunk.write_bytes(bytes(chunk.stat().st_size))
+    reinstall(member)
+    for value in "first", "production", "production again", "production once more", "production mistake":
+        member.put("/app/database", value)
+    compact(member)
+    undo = "undo", "--prefix=/app/", "--to-revision=3", f"--from={archive}", "--yes"
+    cli(cluster, *undo, code=1, says=["cannot check that the archive is this cluster's", "damaged", OVERRIDE])
+    assert member.get("/app/database") == "production mistake"
+    cli(cluster, *undo, OVERRIDE, says="1 reverted")
+
+
 def test_own_source_is_accepted(saved):
     cluster, undos = saved
     member = cluster[0]

@@ -165,18 +165,27 @@ impl UndoRun<'_> {
         let (name, arguments) = (self.source.name(), self.request.common);
         let (mut found, is_compacted) = self.compare_source(point, plan, ranges).await?;
         let is_open = found.differing.is_empty() && (found.rewritten_count > 0 || found.identical_count == 0);
-        // The end of the source may have the versions that the cluster still has. Damage there is no evidence.
+        let shares_lineage = self.source.shares_lineage(point);
+        // The end of the source may have the versions that the cluster still has.
         if is_compacted
             && is_open
             && !found.has_unique_match
             && let Some(end) = self.source.end_after(point)
-            && let Ok((later, _)) = self.compare_source(end, plan, ranges).await
         {
-            found.identical_count = later.identical_count;
-            found.rewritten_count += later.rewritten_count;
-            found.differing = later.differing;
+            match self.compare_source(end, plan, ranges).await {
+                Ok((later, _)) => {
+                    found.identical_count = later.identical_count;
+                    found.rewritten_count += later.rewritten_count;
+                    found.differing = later.differing;
+                }
+                Err(error) if overwrites && shares_lineage != Some(true) => {
+                    return Ok(Some(format!(
+                        "cannot check that the {name} is this cluster's: {error}"
+                    )));
+                }
+                Err(_) => {}
+            }
         }
-        let shares_lineage = self.source.shares_lineage(point);
         let cause = match found.differing.first() {
             // A restore forks the history, and --timeline confirms that. But every printed command has that flag.
             Some(_)
