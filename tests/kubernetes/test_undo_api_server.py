@@ -187,6 +187,22 @@ def test_unusable_api_server_gives_no_verdict(kubernetes, start_cluster, tmp_pat
     assert kubernetes.get(f"{CORE}/configmaps/a") == before
 
 
+def test_resumed_plan_is_read_back_after_compaction(kubernetes, tmp_path):
+    member, key = kubernetes.cluster[0], "/registry/serviceaccounts/default/compacted"
+    unreadable = b"k8s:enc:aesgcm:v1:key:" + bytes(64)
+    create(kubernetes, "default", "ServiceAccount", "neighbour")
+    point = member.put(key, unreadable)
+    member.delete(key)
+    run(ALMADIA, "snapshot", "save", tmp_path / "saved.db", f"--endpoints={member.url}", "--timeout=30s")
+    planned = member.put(key, unreadable) - 1
+    member.call("kv/compaction", revision=member.put("/noise"), physical=True)
+    words = f"--to-revision={point}", f"--plan-revision={planned}", f"--from={tmp_path}/saved.db", "--yes"
+    says = ["the API server cannot read", "not rolled back"]
+    undo(kubernetes.cluster, "sa/compacted", *words, f"--kubeconfig={kubernetes.kubeconfig}", code=1, says=says)
+    assert member.pairs(key)
+    member.delete(key)
+
+
 def test_timeout_after_write_rolls_nothing_back(kubernetes, tmp_path):
     create(kubernetes, "default", "ConfigMap", "slow")
     kubernetes.request("DELETE", f"{CORE}/configmaps/slow")

@@ -141,11 +141,12 @@ impl ObjectPlan {
     }
 
     /// Reads back the objects that were undone since `before`, and rolls the unreadable ones back to that state.
-    /// Returns whether there were any.
+    /// Returns whether there were any. A version in it after `exact_until` has replaced one that is compacted.
     pub(super) async fn read_back(
         &mut self,
         cluster: &Cluster,
         before: fn(&Planner) -> &Inventory,
+        exact_until: i64,
         reporter: &mut Reporter,
     ) -> Result<bool, CommandError> {
         let Some(api) = &self.api else { return Ok(false) };
@@ -156,7 +157,7 @@ impl ObjectPlan {
         for entry in keys.into_iter().filter_map(|key| now.get(key)) {
             if before
                 .get(&entry.key)
-                .is_none_or(|old| old.mod_revision != entry.mod_revision)
+                .is_none_or(|old| old.mod_revision != entry.mod_revision || old.mod_revision > exact_until)
                 && (reporter.revisions.contains(&entry.mod_revision)
                     || has_earlier_content(&self.planner, entry)?)
             {
@@ -167,6 +168,7 @@ impl ObjectPlan {
         let read = async |(entry, path)| (entry, read(api, entry, path).await);
         let mut responses = stream::iter(written).map(read).buffer_unordered(REQUESTS_MAX);
         while let Some((entry, response)) = responses.next().await {
+            let (old, name) = (before.get(&entry.key), describe(&now.scope.layout, &entry.key));
             match response {
                 Ok(_) => {}
                 Err((ApiFailure::NotFound, _)) => {
@@ -175,8 +177,13 @@ impl ObjectPlan {
                         entry.resource
                     ));
                 }
+                Err((ApiFailure::Internal, cause))
+                    if old.is_some_and(|old| old.mod_revision > exact_until) =>
+                {
+                    self.unread = Some(not_rolled_back(&name, shown(entry, &cause)));
+                }
                 Err((ApiFailure::Internal, cause)) => {
-                    let result = roll_back(cluster, entry, before.get(&entry.key), reporter).await?;
+                    let result = roll_back(cluster, entry, old, reporter).await?;
                     let reason = format!(
                         "{result}; the API server cannot read it: {}",
                         shown(entry, &cause)
@@ -189,7 +196,6 @@ impl ObjectPlan {
                     );
                 }
                 Err((_, cause)) => {
-                    let name = describe(&now.scope.layout, &entry.key);
                     self.unread = Some(no_verdict(&format!(
                         "{name} is written, but was not read back: {cause}"
                     )));
@@ -380,6 +386,13 @@ fn shown<'a>(entry: &Entry, message: &'a str) -> &'a str {
         }
         false => message,
     }
+}
+
+fn not_rolled_back(name: &str, cause: &str) -> CommandError {
+    CommandError::failed(format!(
+        "the API server cannot read {name}: {cause}. It is not rolled back, because its previous version is \
+         compacted; undo it to a point at which it was readable, or delete its key"
+    ))
 }
 
 fn no_verdict(cause: &str) -> CommandError {

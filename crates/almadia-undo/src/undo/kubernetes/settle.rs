@@ -41,14 +41,18 @@ impl ObjectPlan {
     ) -> Result<(), CommandError> {
         let (mut reported, mut quiet) = (ReportedActions::new(), QUIET);
         // An interrupted run may have written everything, but not have watched it or read it back.
-        let mut is_settled = !self.round.has_writes
-            && self
-                .planner
-                .selected
-                .iter()
-                .all(|key| self.planner.planned.is_intact(key) == self.planner.current.is_intact(key));
+        let (planner, plan_revision) = (&self.planner, self.planner.rules.plan_revision);
+        // After a compaction, the planned state has those writes too.
+        let is_untouched = |key: &Bytes| {
+            planner.planned.is_intact(key) == planner.current.is_intact(key)
+                && planner
+                    .planned
+                    .get(key)
+                    .is_none_or(|entry| entry.mod_revision <= plan_revision)
+        };
+        let mut is_settled = !self.round.has_writes && planner.selected.iter().all(is_untouched);
         if self
-            .read_back(cluster, |planner| &planner.planned, reporter)
+            .read_back(cluster, |planner| &planner.planned, plan_revision, reporter)
             .await?
         {
             self.replan(cluster).await?;
@@ -125,7 +129,7 @@ impl ObjectPlan {
         };
         let outcome = apply::apply(cluster, quota, &mut self.round.steps, expired_leases, &mut report).await;
         let has_rolled_back = self
-            .read_back(cluster, |planner| &planner.current, reporter)
+            .read_back(cluster, |planner| &planner.current, i64::MAX, reporter)
             .await;
         outcome?;
         Ok(!has_rolled_back? && is_complete)
