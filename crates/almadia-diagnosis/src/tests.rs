@@ -269,12 +269,16 @@ fn quorum_never_relies_on_a_member_that_did_not_report() {
     check(&facts, "not_inspected?", "c");
     assert!(can_stop(&facts, &[], "a").unwrap().is_safe);
     facts.members[2].inspection_error = "timed out waiting for a response".to_owned();
-    check(&facts, "not_inspected?", "c");
+    check(&facts, "not_serving:c not_inspected?", "c");
     stop(&mut facts, 2, "");
     facts.members[2].error = "no route".to_owned();
-    check(&facts, "endpoint_unreachable:c?", "c");
+    // It runs, and nothing shows that it could restart.
+    check(&facts, "endpoint_unreachable:c?", "");
+    let mut accepted = findings(&facts);
+    accepted.retain(|finding| finding.kind != "not_inspected");
+    assert!(can_stop(&facts, &accepted, "c").unwrap().is_safe);
     facts.members[2].error_cause = FailureCause::Tls.into();
-    check(&facts, "endpoint_unreachable:c", "c");
+    check(&facts, "endpoint_unreachable:c", "");
     assert!(can_stop(&facts, &[], "x").unwrap_err().ends_with("a, b, c"));
 }
 
