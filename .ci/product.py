@@ -11,7 +11,8 @@ PATHS = [
     *("crates", "proto", "Cargo.toml", "Cargo.lock", ".cargo", "rust-toolchain.toml"),
     *("deploy", "Dockerfile", ".dockerignore", "xtask/src/dist*", "scripts/dist*"),
     *("scripts/build-musl.sh", "scripts/build-push.sh", "scripts/lib/images.sh"),
-    *(":(exclude)*.md", ":(exclude,glob)crates/*/tests/**", ":(exclude)crates/almadia-sim"),
+    *(":(exclude)*.md", ":(exclude)crates/almadia-sim"),
+    *(f":(exclude,glob)crates/**/{tests}" for tests in ("tests/**", "tests.rs", "*_tests.rs")),
 ]
 UNKNOWN = "unknown"
 

@@ -46,10 +46,11 @@ def test_a_pass_outlasts_commits_and_a_shallow_clone_but_no_change_of_the_produc
     ci.run()
     ci.run("--save-history")
     ci.sh("cd crates; mkdir -p a/tests almadia-sim; touch README.md a/tests/a.rs almadia-sim/a.rs")
+    ci.sh("mkdir -p crates/a/src/b/tests; cd crates/a/src; touch tests.rs b/c_tests.rs b/tests/d.rs")
     ci.commit()
     ci.sh("git clone -q --depth=1 file://$PWD clone")
     monkeypatch.chdir("clone")
-    for change in ("echo >>crates/lib.rs", "touch crates/untracked.rs", "rm crates/lib.rs"):
+    for change in ("echo >>crates/lib.rs", "touch crates/a/src/self_test.rs", "rm crates/lib.rs"):
         assert is_releasable(ci)
         ci.sh(change)
         assert "a ran on other product code" in objections(ci)
