@@ -1,6 +1,6 @@
 # The server's image from sources; the last stage equals deploy/images/server.Dockerfile. RUST is any image
-# with Rust and Alpine's or Debian's packages, such as rust:1.95 or what scripts/rust-image.sh makes.
-ARG RUST=docker.io/library/rust:1.95-alpine
+# with Rust and Alpine's or Debian's packages, such as rust:1.100 or what scripts/rust-image.sh makes.
+ARG RUST=docker.io/library/rust:1.100-alpine
 FROM ${RUST} AS build
 # A C compiler and headers for the cryptography and the allocator that are not Rust.
 RUN if command -v apk; then apk add --no-cache musl-dev gcc g++ make cmake perl; \

@@ -15,7 +15,7 @@ target=$architecture-unknown-linux-musl
         need_packages musl-gcc=musl-tools
         cargo build --release --locked --bin almadia --target "$target"
     else
-        need_python_packages zig-0.15.2 ziglang==0.15.2 cargo-zigbuild==0.24.1
+        need_python_packages zig-0.17.1 ziglang==0.17.1 cargo-zigbuild==0.25.1
         PATH=${python%/*}:$PATH cargo zigbuild --release --locked --bin almadia --target "$target"
     fi
 } >&2

@@ -9,16 +9,10 @@ source scripts/lib/tools.sh
 source scripts/lib/outcome.sh
 
 check() {
-    local target=aarch64-apple-darwin version=1.96.0
-    local toolchain=$tools_cache/rust-darwin-$version
-    if [ ! -d "$toolchain/lib/rustlib/$target" ]; then
-        command -v micromamba >/dev/null || skip "the Rust toolchain for macOS needs micromamba"
-        micromamba create --quiet --yes --no-deps --prefix "$toolchain" --channel conda-forge \
-            "rust=$version" "rust-std-$target=$version" "rust-std-$(uname -m)-unknown-linux-gnu=$version" >/dev/null ||
-            skip "the Rust toolchain for macOS cannot be installed"
-    fi
+    local target=aarch64-apple-darwin
+    rustup target add "$target" || skip "rustup cannot install the target $target"
     # The C dependencies need Apple's SDK, and a type check does not link them.
-    CC_aarch64_apple_darwin=$PWD/scripts/lib/empty-object.sh RUSTC=$toolchain/bin/rustc \
+    CC_aarch64_apple_darwin=$PWD/scripts/lib/empty-object.sh \
         cargo check --quiet --locked --workspace --all-targets --target "$target" --target-dir "$tools_cache/target-darwin"
     echo "portable: the workspace type-checks for $target"
 }

@@ -127,7 +127,7 @@ impl WriteGate {
         plan.allowance_bytes.is_none_or(|max| {
             let add = |charged: u64| charged.checked_add(bytes).filter(|sum| *sum <= max);
             self.charged_bytes
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, add)
                 .is_ok()
         })
     }

@@ -54,7 +54,7 @@ fn wide(file: &[u8]) -> Option<Vec<u8>> {
         [0xfe, 0xff, ..] => u16::from_be_bytes,
         _ => return None,
     };
-    let units = file[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
+    let units = file[2..].as_chunks().0.iter().copied().map(unit);
     Some(
         units
             .map(|unit| u8::try_from(unit).ok().filter(u8::is_ascii).unwrap_or(b'?'))

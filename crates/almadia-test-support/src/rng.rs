@@ -1,7 +1,7 @@
 //! Generates reproducible random numbers for tests.
 
 use rand_xoshiro::SplitMix64;
-use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+use rand_xoshiro::rand_core::{Rng as _, SeedableRng};
 
 /// A SplitMix64 generator. A seed produces the same sequence on every machine.
 #[derive(Clone, Debug)]

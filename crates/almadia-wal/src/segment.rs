@@ -171,10 +171,8 @@ impl Segment {
         while offset < self.bytes {
             let count = chunk.len().min((self.bytes - offset) as usize);
             self.file.read_at(offset, &mut chunk[..count])?;
-            for (block, at) in chunk[..count]
-                .chunks_exact(BLOCK_BYTES)
-                .zip((offset..).step_by(BLOCK_BYTES))
-            {
+            let (blocks, _) = chunk[..count].as_chunks::<BLOCK_BYTES>();
+            for (block, at) in blocks.iter().zip((offset..).step_by(BLOCK_BYTES)) {
                 if Frame::claimed_bytes(block, self.salt).is_some() && self.read_frame(at)?.is_some() {
                     return Ok(Some(at));
                 }

@@ -91,7 +91,7 @@ pub fn check_docs(checkout: &Checkout) -> Vec<Problem> {
         }
     }
     for (directory, manifest) in checkout.manifests() {
-        if !manifest.text.contains("[lints]\nworkspace = true") {
+        if !manifest.text.contains("[lints]\nworkspace = true") && !directory.ends_with("workspace-hack") {
             let message = format!(
                 "add `[lints]` with `workspace = true`, so that {directory} keeps the workspace's lints"
             );

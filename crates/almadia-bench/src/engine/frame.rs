@@ -107,12 +107,10 @@ pub fn write_window_update(out: &mut Vec<u8>, stream: u32, increment: u32) {
 
 /// Parses a SETTINGS payload, ignoring a truncated final entry.
 pub fn settings(payload: &[u8]) -> impl Iterator<Item = (u16, u32)> + '_ {
-    payload.chunks_exact(6).map(|pair| {
-        (
-            u16::from_be_bytes([pair[0], pair[1]]),
-            u32::from_be_bytes([pair[2], pair[3], pair[4], pair[5]]),
-        )
-    })
+    let (entries, _) = payload.as_chunks::<6>();
+    entries
+        .iter()
+        .map(|&[high, low, value @ ..]| (u16::from_be_bytes([high, low]), u32::from_be_bytes(value)))
 }
 
 /// Reads the 32-bit integer at `offset` in a frame payload, or returns 0 if the payload is too short.

@@ -53,11 +53,8 @@ impl ValueSource {
     pub fn fill(&self, random: &mut SplitMix64, value: &mut [u8]) {
         match self {
             Self::Random => {
-                let mut words = value.chunks_exact_mut(8);
-                for word in &mut words {
-                    word.copy_from_slice(&random.next().to_le_bytes());
-                }
-                let rest = words.into_remainder();
+                let (words, rest) = value.as_chunks_mut();
+                words.fill_with(|| random.next().to_le_bytes());
                 let last = random.next().to_le_bytes();
                 rest.copy_from_slice(&last[..rest.len()]);
             }

@@ -184,7 +184,7 @@ fn bad_links<'a>(
     };
     let links = cluster.members().filter_map(|peer| {
         let tests = Vec::from_iter(member.link_to(peer).into_iter().chain(peer.link_to(member)));
-        Some((peer, check(&tests)?)).filter(|_| should_connect(member) && should_connect(peer))
+        (should_connect(member) && should_connect(peer)).then_some((peer, check(&tests)?))
     });
     links.collect()
 }

@@ -100,7 +100,7 @@ impl QueueOrder {
             }
         }
         // An import adds keys with old create revisions.
-        self.complete_to = Some(last).filter(|_| !view.is_importing());
+        self.complete_to = (!view.is_importing()).then_some(last);
         Ok(())
     }
 

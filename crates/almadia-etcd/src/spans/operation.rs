@@ -51,10 +51,9 @@ impl OperationSpan {
         } else if let Some(grant) = request.downcast_ref::<pb::LeaseGrantRequest>() {
             let (id, ttl) = (Number(grant.id), Number(grant.ttl));
             ("lease_grant", vec![("id", id), ("ttl", ttl)])
-        } else if let Some(revoke) = request.downcast_ref::<pb::LeaseRevokeRequest>() {
-            ("lease_revoke", vec![("id", Number(revoke.id))])
         } else {
-            return None;
+            let revoke = request.downcast_ref::<pb::LeaseRevokeRequest>()?;
+            ("lease_revoke", vec![("id", Number(revoke.id))])
         };
         Some(Self { name, attributes })
     }

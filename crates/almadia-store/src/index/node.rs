@@ -195,11 +195,11 @@ impl InnerNode {
 
     /// The child that holds the entry at `position`, and the entry's position in that child.
     pub(super) fn child_at(&self, mut position: u64) -> (usize, u64) {
-        for at in 0..self.len() {
-            if position < self.counts[at].entries {
+        for (at, counts) in self.counts[..self.len()].iter().enumerate() {
+            if position < counts.entries {
                 return (at, position);
             }
-            position -= self.counts[at].entries;
+            position -= counts.entries;
         }
         unreachable!("an entry was sought beyond the end of its node")
     }

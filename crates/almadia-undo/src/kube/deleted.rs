@@ -107,7 +107,7 @@ impl DeletionPrinter<'_> {
     fn text(&self, deletion: &Deletion, is_dependent: bool) -> String {
         let object = self.object(deletion);
         let mut label = format!("{}{object}", if is_dependent { "  " } else { "" });
-        let state = Some(state(deletion)).filter(|_| !deletion.is_removed || deletion.reverted_at.is_some());
+        let state = (!deletion.is_removed || deletion.reverted_at.is_some()).then(|| state(deletion));
         label.extend(
             state
                 .into_iter()

@@ -49,7 +49,7 @@ impl IntervalSelection {
     /// The interval of a plan in revisions, which keep their meaning.
     pub fn revisions(&self, plan: &SavedPlan) -> Vec<RevisionInterval> {
         match plan.last_revision.filter(|_| self.selector.revisions.is_empty()) {
-            Some(last) => vec![plan.to_revision + 1..=last],
+            Some(last) => vec![RevisionInterval::new(plan.to_revision + 1, last)],
             None => self.selector.revisions.clone(),
         }
     }

@@ -117,7 +117,7 @@ fn served(sent: &[u8], read_len: usize) -> Vec<Vec<String>> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
-        let (server, mut client) = tokio::io::simplex(read_len);
+        let (server, mut client) = tokio::io::duplex(read_len);
         let io = AuthorityFilter::new(tokio::io::join(server, tokio::io::sink()), HEADER_BYTES_MAX);
         let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         builder.max_header_list_size(HEADER_BYTES_MAX as u32);

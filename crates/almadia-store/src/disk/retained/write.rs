@@ -122,8 +122,8 @@ impl WriteStep<'_> {
             return Ok(self.history.open.is_some());
         };
         let pinned = self.history.shared.state().pinned_with(open.next.0).cloned();
-        let Some(source) = Some(view)
-            .filter(|_| view.compacted < open.next.0)
+        let Some(source) = (view.compacted < open.next.0)
+            .then_some(view)
             .or(pinned.as_deref())
         else {
             // A snapshot or an import has skipped the revision.
