@@ -190,10 +190,7 @@ fn run(mut program: AlmadiaCli, matches: &ArgMatches) -> ExitCode {
         None => login::Login::new(&program.login),
     };
     match program.command {
-        Command::Server(flags) => {
-            server::fit_allocator_to_budget(&flags);
-            server::run(flags)
-        }
+        Command::Server(flags) => server::run(flags),
         Command::Demo(arguments) => demo::run_with(&arguments, program.global.output),
         Command::Client(command) => {
             almadia_client::finish(commands::run(&command, &program.global, Box::new(log_in)))

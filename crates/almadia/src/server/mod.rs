@@ -42,11 +42,10 @@ mod variables;
 mod witness;
 mod yaml;
 
-pub use allocator::fit_allocator_to_budget;
 use almadia_server::config::ApiObject;
 pub use flags::{Flags, called_as_etcd, version_as_etcd, with_two_dashes};
 pub use log::{LogFormat, LogOutput};
-pub use released::{Settings, load};
+pub use released::{Settings, fit_allocator_to_budget, load};
 use root_password::RootPasswordSetting;
 use values::RawSettings;
 use variables::environment;

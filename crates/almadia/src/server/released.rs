@@ -64,3 +64,6 @@ fn subset(settings: config::Settings) -> Settings {
         warnings: settings.warnings,
     }
 }
+
+/// Does nothing, because [`run`](super::run()) fits the allocator to the memory budget itself.
+pub fn fit_allocator_to_budget(_flags: &Flags) {}

@@ -3,6 +3,7 @@
 //! The member's logic is implemented in the library crates.
 
 use super::Flags;
+use super::allocator;
 use super::config::Settings;
 use super::data_dir;
 use super::distributed_tracing::DistributedTracing;
@@ -20,7 +21,7 @@ use almadia_etcd::{CertificateName, Connection, Limits, ReadError, ServedProtoco
 use almadia_member::Member;
 use almadia_server::clients::{ClientListener, ListenerKind};
 use almadia_server::internal::failed_handshakes;
-use almadia_server::{MemberHandles, StartupHandles};
+use almadia_server::{MemberHandles, StartupHandles, memory_budget_bytes};
 use std::convert::Infallible;
 use std::error::Error;
 use std::pin::Pin;
@@ -57,6 +58,7 @@ pub fn run(flags: &Flags) -> ExitCode {
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
+    allocator::fit_to_budget(memory_budget_bytes(settings.server.memory_bytes_max));
     if let Err(error) = prepare(&mut settings) {
         return complain(&*error, ExitCode::FAILURE);
     }

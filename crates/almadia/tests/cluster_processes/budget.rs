@@ -146,24 +146,15 @@ async fn member_over_budget_starts_and_accepts_puts_after_deletion_and_compactio
     }
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_small_budget_shortens_purge_delay() {
-    for (flag, delay_ms) in [
-        ("--memory-budget-bytes=64MiB", Some("0")),
-        ("--memory-budget-bytes=128MiB", Some("10")),
-        ("--memory-budget-bytes=1GiB", None),
+    for (flag, delay) in [
+        ("--memory-budget-bytes=64MiB", "after 0 ms"),
+        ("--memory-budget-bytes=128MiB", "after 10 ms"),
+        ("--memory-budget-bytes=1GiB", "after 1000 ms"),
     ] {
-        let mut deployment = Deployment::planned_with(1, &[flag]);
+        let mut deployment = Deployment::planned_with(1, &[flag, "--log-level=debug"]);
         deployment.cluster.start_all().unwrap();
-        deployment.leader_above(0).await;
-        let pid = deployment.cluster.pid(0).unwrap();
-        let read = |file| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap();
-        let environment = read("environ");
-        let found = environment
-            .split('\0')
-            .find_map(|it| it.strip_prefix("MIMALLOC_PURGE_DELAY="));
-        assert_eq!(found, delay_ms);
-        assert_eq!(read("comm"), "almadia\n");
+        deployment.says_all(0, &["returns freed memory", delay]).await;
     }
 }
