@@ -12,9 +12,9 @@ set -euo pipefail
 
 client_version=0.12.0
 bar=78
-# The client is older than today's Pythons: the newest versions that its generated code (protobuf), its locks (tenacity: newer
-# ones make four lock tests fail, whatever the server) and its tests (hypothesis, pytest) still work with.
-packages=(protobuf==3.20.3 grpcio==1.71.0 tenacity==6.3.1 six==1.17.0 hypothesis==6.122.3 mock==5.1.0 pytest==8.3.4)
+# The client is older than today's Pythons: the newest versions that its generated code (protobuf) and its locks (tenacity: newer
+# ones make four lock tests fail, whatever the server) still work with.
+packages=(protobuf==3.20.3 grpcio==1.86.1 tenacity==6.3.1 six==1.17.0 hypothesis==6.179.0 mock==5.2.0 pytest==9.2.0)
 export PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION=python
 
 # Patches a module "etcdrpc" that has never been importable by that name; fails before it asks the server.

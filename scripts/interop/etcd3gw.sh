@@ -10,11 +10,11 @@ set -euo pipefail
 # shellcheck source=scripts/interop/python.sh
 . "$checkout/scripts/interop/python.sh"
 
-client_version=2.7.0
+client_version=2.8.0
 bar=39
 
 find_programs
-install_suite etcd3gw "$client_version" "etcd3gw==$client_version" pytest==8.3.4 oslotest==6.1.1
+install_suite etcd3gw "$client_version" "etcd3gw==$client_version" pytest==9.2.0 oslotest==6.2.0
 start_cluster 3 gateway
 
 cd "$work/etcd3gw-$client_version"

@@ -15,8 +15,8 @@ set -euo pipefail
 # shellcheck source=scripts/interop/certs.sh
 . "$checkout/scripts/interop/certs.sh"
 
-patroni_version=4.1.5
-packages=("patroni[etcd3]==$patroni_version" psycopg==3.3.9 psycopg-binary==3.3.9)
+patroni_version=4.1.6
+packages=("patroni[etcd3]==$patroni_version" psycopg==3.3.11 psycopg-binary==3.3.11)
 sql_password=interop-sql
 patroni_password=interop-store
 root_password=interop-root

@@ -14,7 +14,7 @@ install_suite() {
     python3 -c 'import venv, ensurepip' 2>/dev/null || need /nonexistent python3-venv
     {
         python3 -m venv "$work/venv" &&
-            "$work/venv/bin/pip" install --quiet setuptools==75.6.0 wheel==0.45.1 pbr==7.1.3 &&
+            "$work/venv/bin/pip" install --quiet setuptools==84.2.1 wheel==0.48.0 pbr==7.1.3 &&
             "$work/venv/bin/pip" install --quiet "$@" &&
             "$work/venv/bin/pip" download --quiet --no-deps --no-binary :all: --no-build-isolation --dest "$work" "$name==$version"
     } >"$work/pip.log" 2>&1 || { tail -n 5 "$work/pip.log" >&2; unavailable "the Python packages cannot be installed"; }

@@ -10,11 +10,11 @@ set -euo pipefail
 # shellcheck source=scripts/interop/python.sh
 . "$checkout/scripts/interop/python.sh"
 
-tooz_version=9.1.0
+tooz_version=9.2.0
 bar=67
 # The tests import every driver's library, whichever is tested.
-packages=("tooz==$tooz_version" etcd3gw==2.7.0 pytest==8.3.4 pytest-xdist==3.6.1 fixtures==4.3.2 testtools==2.9.1 ddt==1.7.2
-    sysv_ipc==1.2.0 pymemcache==4.0.0 redis==5.2.1)
+packages=("tooz==$tooz_version" etcd3gw==2.8.0 pytest==9.2.0 pytest-xdist==3.9.0 fixtures==4.3.2 testtools==2.9.2 ddt==1.7.2
+    sysv_ipc==1.2.0 pymemcache==4.0.0 redis==8.2.1)
 
 find_programs
 # sysv_ipc is compiled.

@@ -14,14 +14,15 @@ SOURCES = Path(__file__).with_name("java")
 class Jetcd(Program):
     def start(self) -> None:
         if not (shutil.which("mvn") and shutil.which("java")):
-            skip("jetcd needs Maven and a JDK of version 17 or later")
+            skip("jetcd needs Maven 3.10 and a JDK of version 25 or later")
         classpath = self.directory / "classpath"
         resolve = ["mvn", "--batch-mode", "--quiet", f"--file={SOURCES}/pom.xml", "dependency:build-classpath"]
         resolve += [f"-Dmdep.outputFile={classpath}"]
         maven = subprocess.run(resolve, capture_output=True, text=True, check=False)
         if maven.returncode:
             skip(f"Maven cannot resolve io.etcd:jetcd-core: {maven.stdout[-1000:]}")
-        command = ["java", "-XX:TieredStopAtLevel=1", "-cp", classpath.read_text(), SOURCES / "Client.java"]
+        command = ["java", "-XX:TieredStopAtLevel=1", "--source", "25", "-cp", classpath.read_text()]
+        command += [SOURCES / "Client.java"]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self.client = self.spawn("jetcd", [*command, self.cluster.endpoints], **pipes).process
         self.wait_for("jetcd to acquire a lock", lambda: self._call("lock"))

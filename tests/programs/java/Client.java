@@ -3,7 +3,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.options.WatchOption;
 import java.util.Map;
-import java.util.Scanner;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
@@ -30,12 +29,11 @@ public class Client {
 
     public static void main(String[] arguments) throws InterruptedException {
         var client = new Client(arguments[0].split(","));
-        var input = new Scanner(System.in, UTF_8);
-        while (input.hasNextLine()) {
+        for (String line; (line = IO.readln()) != null;) {
             try {
-                System.out.println("ok " + client.run(input.nextLine().split(" ")));
+                IO.println("ok " + client.run(line.split(" ")));
             } catch (ExecutionException | TimeoutException error) {
-                System.out.println("error " + error.toString().replace('\n', ' '));
+                IO.println("error " + error.toString().replace('\n', ' '));
             }
         }
         System.exit(0);
@@ -43,27 +41,29 @@ public class Client {
 
     private String run(String[] words) throws ExecutionException, InterruptedException, TimeoutException {
         var kv = client.getKVClient();
-        switch (words[0]) {
-            case "put":
+        return switch (words[0]) {
+            case "put" -> {
                 await(kv.put(bytes(words[1]), bytes(words[2])));
-                return "";
-            case "get":
+                yield "";
+            }
+            case "get" -> {
                 var found = await(kv.get(bytes(words[1]))).getKvs();
-                return found.isEmpty() ? "" : found.get(0).getValue().toString(UTF_8);
-            case "watched":
-                return watched.getOrDefault(words[1], "");
-            case "lock":
+                yield found.isEmpty() ? "" : found.getFirst().getValue().toString(UTF_8);
+            }
+            case "watched" -> watched.getOrDefault(words[1], "");
+            case "lock" -> {
                 if (lease == 0) {
                     lease = await(client.getLeaseClient().grant(LEASE_TTL_SECONDS)).getID();
                 }
                 lockKey = await(client.getLockClient().lock(bytes("lock"), lease)).getKey();
-                return "held";
-            case "renew":
+                yield "held";
+            }
+            case "renew" -> {
                 boolean held = await(kv.get(lockKey)).getCount() == 1;
-                return held && await(client.getLeaseClient().keepAliveOnce(lease)).getTTL() > 0 ? "held" : "";
-            default:
-                throw new IllegalArgumentException("unknown command " + words[0]);
-        }
+                yield held && await(client.getLeaseClient().keepAliveOnce(lease)).getTTL() > 0 ? "held" : "";
+            }
+            default -> throw new IllegalArgumentException("unknown command " + words[0]);
+        };
     }
 
     private static <T> T await(Future<T> future) throws ExecutionException, InterruptedException, TimeoutException {
