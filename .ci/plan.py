@@ -17,7 +17,7 @@ class Stage:
     seconds: int
     command: str
     # An earlier stage of the table that must pass first in the same run.
-    prerequisite: "Stage | None" = None
+    prerequisite: Stage | None = None
     # Why this run includes the stage.
     reason: str = ""
 
@@ -26,7 +26,7 @@ class Stage:
         """Whether the stage runs only if there is time left."""
         return self.reason == "rotation"
 
-    def steps(self, done: Container[str]) -> "list[Stage]":
+    def steps(self, done: Container[str]) -> list[Stage]:
         """Returns the prerequisite and this stage, without those that the run has done."""
         steps = filter(None, (self.prerequisite, self))
         return [dataclasses.replace(step, reason=self.reason) for step in steps if step.name not in done]

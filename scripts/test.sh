@@ -10,12 +10,8 @@ root=$(realpath "$(dirname "$0")/..")
 # shellcheck source=lib/tools.sh
 source "$root/scripts/lib/tools.sh"
 
-environment=pytest-$(cksum <"$root/tests/requirements.txt" | cut -d ' ' -f 1)
-if [ ! -e "$tools_cache/$environment/installed" ]; then
-    need_python_packages "$environment" --requirement "$root/tests/requirements.txt"
-    touch "$tools_cache/$environment/installed"
-fi
-pytest=("$tools_cache/$environment/bin/python" -P -m pytest --config-file="$root/pytest.ini" --timeout=3600)
+need_test_packages
+pytest=("$python" -P -m pytest --config-file="$root/pytest.ini" --timeout=3600)
 if [ "${1:-}" = --release ]; then
     ALMADIA=${ALMADIA:-$(realpath -ms "${CARGO_TARGET_DIR:-$root/target}/release/almadia")}
     export ALMADIA

@@ -1,7 +1,8 @@
 # Publishes the release of a tag such as v0.5.0, if the release check and the tests pass.
 #
 # This workflow has not run on GitHub. tests/workflows runs its steps as an ordinary user, with registries on loopback.
-# The only stand-ins there are GitHub's own calls: actions/checkout, mamba-org/setup-micromamba and `gh release create`.
+# The only stand-ins there are GitHub's own calls: actions/checkout, actions/setup-python, mamba-org/setup-micromamba
+# and `gh release create`.
 name: release
 on:
   push:
@@ -13,9 +14,12 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       - name: Compare the tag with the version
         run: |
           grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml ||
@@ -38,18 +42,21 @@ jobs:
     env:
       REGISTRY_HOST: ${{ vars.REGISTRY_HOST || 'ghcr.io' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       # scripts/dist.sh installs the pinned Helm with it.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Install the tools
         run: |
           rustup toolchain install --no-self-update
           sudo apt-get update
-          sudo apt-get install --yes buildah musl-tools python3-venv skopeo uidmap
+          sudo apt-get install --yes buildah musl-tools skopeo uidmap
       - name: Build
         env:
           BASE: ${{ vars.CLIENT_BASE_IMAGE || 'docker.io/library/alpine:3.22' }}

@@ -167,7 +167,8 @@ class Emulator:
         library, source = self.directory / f"slow-clock-{slowdown}.so", SCRIPTS / "benchmarks/slow_clock.c"
         if not library.exists():
             compiler = shutil.which("cc") or skip("the slowed clock needs a C compiler, and there is none")
-            run(compiler, "-O2", "-shared", "-fPIC", f"-DSLOWDOWN={slowdown}", "-o", library, source, "-ldl")
+            options = ["-std=gnu23", "-O2", "-shared", "-fPIC", f"-DSLOWDOWN={slowdown}"]
+            run(compiler, *options, "-o", library, source, "-ldl")
         return library
 
 

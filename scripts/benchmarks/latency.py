@@ -10,7 +10,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 from harness import Options, Row, TableRow, note, running
 from load import Load, expect_no_failures
@@ -27,8 +26,6 @@ RATES = [100, 1000, 3000, 6000, 10_000]
 # The puts overwrite this many keys.
 HOT_KEYS = 1000
 NO_JOB = "no other work"
-
-T = TypeVar("T")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -201,7 +198,7 @@ def side_by_side(samples: Mapping[str, Sample], columns: Mapping[str, str]) -> d
     }
 
 
-def listing(samples: Mapping[str, T], show: Callable[[T], str]) -> str:
+def listing[T](samples: Mapping[str, T], show: Callable[[T], str]) -> str:
     return "; ".join(f"{name} {show(sample)}" for name, sample in samples.items())
 
 

@@ -30,7 +30,7 @@ class State:
     # They cannot be read back, only tried.
     passwords: dict[str, str] = dataclasses.field(default_factory=dict, compare=False)
 
-    def difference(self, other: "State") -> str | None:
+    def difference(self, other: State) -> str | None:
         for name in ("revision", "keys", "leases", "users", "roles"):
             ours, theirs = getattr(self, name), getattr(other, name)
             if isinstance(ours, dict) and ours != theirs:

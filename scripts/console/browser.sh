@@ -9,11 +9,10 @@ cd "$(dirname "$0")/../.."
 
 almadia=$(scripts/lib/binary.py)
 
-# Chromium with its driver and Selenium are Debian's, all three of one release and kept together there.
 source scripts/lib/tools.sh
-need_packages chromium=chromium chromedriver=chromium-driver /usr/lib/python3/dist-packages/selenium=python3-selenium \
-    /usr/share/fonts/truetype/dejavu/DejaVuSans.ttf=fonts-dejavu-core
+need_packages chromium=chromium chromedriver=chromium-driver /usr/share/fonts/truetype/dejavu/DejaVuSans.ttf=fonts-dejavu-core
+need_test_packages
 
 artefacts=${ALMADIA_ARTEFACTS:-target/console}
 mkdir -p "$artefacts"
-exec /usr/bin/python3 scripts/console/browser.py "$almadia" "$(realpath "$artefacts")"
+exec "$python" scripts/console/browser.py "$almadia" "$(realpath "$artefacts")"

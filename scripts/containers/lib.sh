@@ -77,7 +77,8 @@ PYTHON
 
 # begin: finds the program, an engine, images, the network and a client; sets `arguments` for a size of three.
 begin() {
-    need_packages /usr/bin/python3=python3 /usr/lib/python3/dist-packages/yaml=python3-yaml readelf=binutils
+    need_packages readelf=binutils
+    need_test_packages
     almadia=$(scripts/lib/binary.py)
     need_engine
     make_images
@@ -135,7 +136,7 @@ is_ready() { client timeout 2 wget -q -O /dev/null "http://almadia-$1.$peers:238
 # run_pod FILE NAME: the containers of a rendered pod that ends, as they stand there; its exit code is theirs.
 run_pod() {
     # Debian's own interpreter, which is the one that Debian's package serves.
-    /usr/bin/python3 scripts/containers/pod.py "$1" "$2" "$image" "$work/pki" --label "$run" --network "$run"
+    "$python" scripts/containers/pod.py "$1" "$2" "$image" "$work/pki" --label "$run" --network "$run"
 }
 
 # almadia_at "N…" COMMAND…: through these members. No leader in time (3) and an unknown outcome (5) become 75.

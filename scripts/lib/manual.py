@@ -35,13 +35,13 @@ class Step:
     # The lines of a `console` block that are not commands.
     output: list[str]
 
-    def replace(self, example: str, value: object) -> "Step":
+    def replace(self, example: str, value: object) -> Step:
         """Substitutes a value that the reader has to supply, such as a time or a public key."""
         if example not in self.commands:
             fail(f"{self.location}: step {self.name} does not contain `{example}`")
         return dataclasses.replace(self, commands=self.commands.replace(example, str(value)))
 
-    def for_member(self, name: str, address: str) -> "Step":
+    def for_member(self, name: str, address: str) -> Step:
         """Adapts the example for member `a` to another member. The entries of --initial-cluster stay unchanged."""
         commands = re.sub(r"(?<=--name )a\b(?!-)|\ba(?=-server|-peer)", name, self.commands)
         commands = re.sub(r"(?<!=http://)(?<!=https://)\b10\.0\.[01]\.1\b", address, commands)

@@ -8,11 +8,9 @@ import urllib.error
 from collections.abc import Callable
 from pathlib import Path
 from types import TracebackType
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 FAILED, SKIPPED, RETRYABLE = 1, 3, 75
-
-T = TypeVar("T")
 
 
 class Outcome(SystemExit):
@@ -65,7 +63,7 @@ def make_timeouts_retryable() -> None:
     sys.excepthook = hook
 
 
-def wait_for(
+def wait_for[T](
     what: str,
     probe: Callable[[], T | None],
     timeout: float = 60,

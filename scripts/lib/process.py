@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from .outcome import fail, retryable, wait_for
 
@@ -16,9 +16,7 @@ from .outcome import fail, retryable, wait_for
 RETRYABLE_EXIT = r'address already in use|PostStartHook "[^"]+" failed: .*(timed out|deadline exceeded)'
 
 # Those whose `with` block has not ended. A failed test shows their logs.
-OPEN_PROCESSES: list["Process"] = []
-
-T = TypeVar("T")
+OPEN_PROCESSES: list[Process] = []
 
 
 def environment(settings: Mapping[str, object] | None = None) -> dict[str, str]:
@@ -50,7 +48,7 @@ class Supervised(abc.ABC):
     def check_running(self) -> None:
         """Ends the test if a process has exited."""
 
-    def wait_for(self, what: str, probe: Callable[[], T | None], timeout: float = 180, **options: Any) -> T:
+    def wait_for[T](self, what: str, probe: Callable[[], T | None], timeout: float = 180, **options: Any) -> T:
         """Like `outcome.wait_for`, but does not take a crash for a timeout."""
 
         def checked_probe() -> T | None:

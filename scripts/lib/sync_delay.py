@@ -77,7 +77,7 @@ class SyncDelay:
             while held and held[0][0] + self.seconds <= time.monotonic():
                 respond(listener, held.pop(0)[1], self.fails)
 
-    def _poll(self, poller: "select.poll", held_since: float | None) -> list[tuple[int, int]]:
+    def _poll(self, poller: select.poll, held_since: float | None) -> list[tuple[int, int]]:
         """Returns when the oldest sync is due, and otherwise soon enough to notice a change of `seconds`."""
         if held_since is None:
             return poller.poll()

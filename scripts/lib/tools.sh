@@ -4,6 +4,8 @@
 # shellcheck shell=bash
 
 tools_cache=${XDG_CACHE_HOME:-$HOME/.cache}/almadia-tools
+tools_checkout=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
+python_version=$(<"$tools_checkout/.python-version")
 helm_version=v3.19.0
 kubernetes_validate_version=1.37.0
 
@@ -46,13 +48,28 @@ need_any_helm() {
     if [ -z "$helm" ]; then need_helm; fi
 }
 
+need_python() {
+    python3 -c "import sys; sys.exit(sys.version_info < (${python_version/./, }))" 2>/dev/null ||
+        unavailable "python3 must be Python $python_version or later"
+}
+
 # need_python_packages NAME PACKAGE==VERSION…: sets `python` to one that has them.
 need_python_packages() {
-    local environment=$tools_cache/$1
+    local environment=$tools_cache/python-$python_version/$1
     python=$environment/bin/python
-    command -v python3 >/dev/null || unavailable "there is no python3"
-    { [ -x "$environment/bin/pip" ] || python3 -m venv "$environment"; } &&
+    { [ -x "$environment/bin/pip" ] || { need_python && python3 -m venv "$environment"; }; } &&
         "$python" -m pip install --quiet --disable-pip-version-check "${@:2}" || unavailable "${*:2} cannot be installed"
+}
+
+# Sets `python` to one that has the packages of tests/requirements.txt.
+need_test_packages() {
+    local requirements=$tools_checkout/tests/requirements.txt name
+    name=pytest-$(cksum <"$requirements" | cut -d ' ' -f 1)
+    python=$tools_cache/python-$python_version/$name/bin/python
+    if [ ! -e "$python.installed" ]; then
+        need_python_packages "$name" --requirement "$requirements"
+        touch "$python.installed"
+    fi
 }
 
 need_schemas() { need_python_packages "schemas-$kubernetes_validate_version" "kubernetes-validate==$kubernetes_validate_version"; }

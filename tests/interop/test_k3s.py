@@ -63,7 +63,7 @@ class Datastore:
         self.endpoints, self.ca, self.cert, self.key = endpoints, ca, cert, key
         self._etcdctl = etcdctl
 
-    def at(self, endpoints: str) -> "Datastore":
+    def at(self, endpoints: str) -> Datastore:
         return Datastore(self._etcdctl, endpoints, self.ca, self.cert, self.key)
 
     def list(self) -> dict[str, Stored]:

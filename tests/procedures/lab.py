@@ -6,7 +6,7 @@ import ssl
 import urllib.error
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from lib.bucket import Bucket
 from lib.client import Client
@@ -14,8 +14,6 @@ from lib.manual import Step
 from lib.outcome import fail, wait_for
 
 from .machine import DEADLINE_SECONDS, ENVIRONMENT, GATEWAY, Machine, shell
-
-T = TypeVar("T")
 
 
 def find(pattern: str, text: str) -> str:
@@ -76,7 +74,7 @@ class Lab:
     def client(self, member: Machine) -> Client:
         return StrictClient(f"{'https' if self.tls else 'http'}://{member.address}:2379", self.tls)
 
-    def wait(self, what: str, probe: Callable[[], T | None]) -> T:
+    def wait[T](self, what: str, probe: Callable[[], T | None]) -> T:
         """Waits for a condition, but fails at once if a service has exited."""
 
         def checked() -> T | None:

@@ -94,7 +94,7 @@ class Machine:
         self.wait_for_exit()
         shutil.rmtree(self.data_dir)
 
-    def copy(self, source: str, to: "Machine", target: str | None = None) -> None:
+    def copy(self, source: str, to: Machine, target: str | None = None) -> None:
         """Copies a file between home directories, and replaces the target atomically."""
         path = to.home / (target or source)
         path.parent.mkdir(exist_ok=True)

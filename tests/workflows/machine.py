@@ -57,7 +57,7 @@ class Machine(contextlib.ExitStack):
         super().__init__()
         if os.geteuid():
             skip("only root can create the user of a workflow's machine")
-        install("need_packages sudo=sudo newuidmap=uidmap /usr/bin/python3=python3")
+        install("need_packages sudo=sudo newuidmap=uidmap")
         self._root = Path(tempfile.mkdtemp(dir=storage))
         self.callback(shutil.rmtree, self._root)
         # The host's path of the user's home directory.

@@ -9,6 +9,7 @@ import fnmatch
 import re
 import secrets
 import shutil
+import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -29,6 +30,7 @@ STEP_KEYS = {"name", "if", "uses", "with", "run", "env"}
 ACTIONS = {
     "actions/checkout": {"persist-credentials"},
     "actions/setup-go": {"go-version-file", "cache"},
+    "actions/setup-python": {"python-version-file"},
     "actions/upload-artifact": {"name", "path"},
     "mamba-org/setup-micromamba": {"init-shell"},
 }
@@ -123,6 +125,11 @@ class Runner:
             case "actions/setup-go":
                 run(*machine.command(f"grep '^go ' {inputs['go-version-file']}", directory=WORKSPACE))
                 machine.env["PATH"] += f":{Path(host_program('go')).parent}"
+            case "actions/setup-python":
+                machine.env["PATH"] = f"{sys.base_prefix}/bin:{machine.env['PATH']}"
+                has_version = f'python3 --version | grep -F "Python $(cat {inputs["python-version-file"]})."'
+                if run(*machine.command(has_version, directory=WORKSPACE), code=None).returncode:
+                    skip("the workflow's version of Python must be installed outside the home directories")
             case "mamba-org/setup-micromamba":
                 machine.write("bin/micromamba", Path(host_program("micromamba")).read_bytes(), 0o755)
             case "actions/upload-artifact":

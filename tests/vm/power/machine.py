@@ -15,6 +15,7 @@ from ..guest import Guest, program
 from .disk import BLOCK_BYTES, DISK_BYTES, Blocks, LoggedDisk, create_sparse, read_blocks
 from .history import NOISE
 
+CC = ["cc", "-std=gnu23", "-O", "-Wall"]
 HERE = Path(__file__).parent
 LOGGED_DEVICE, EXPORT_DEVICE = "/dev/vda", "/dev/vdb"
 # Sizes in MiB, and options of mkfs. On a small volume a member checkpoints and recycles its WAL early.
@@ -54,7 +55,7 @@ class Machine:
 @contextlib.contextmanager
 def boot(scratch: Path, etcd: str) -> Iterator[Machine]:
     for name, options in (("export", ["-no-pie"]), ("preload", ["-shared", "-fPIC"])):
-        subprocess.run(["cc", "-O", "-Wall", *options, "-o", scratch / name, HERE / f"{name}.c"], check=True)
+        subprocess.run([*CC, *options, "-o", scratch / name, HERE / f"{name}.c"], check=True)
     (scratch / "noise").write_text(NOISE)
     create_sparse(scratch / "exported", DISK_BYTES)
     files = {"/preload.so": scratch / "preload", "/noise": scratch / "noise"}
