@@ -23,7 +23,7 @@ for file in "${files[@]}"; do
         *.py) python_files+=("$file") ;;
         *.go) go_packages[$(dirname "$file")]=1 ;;
         *.*) ;;
-        *) if head -n 1 "$file" | grep -qaE '^#!.*\b(ba)?sh$'; then shell_files+=("$file"); fi ;;
+        *) if grep -qaE '^#!.*\b(ba)?sh$' <(head -n 1 "$file"); then shell_files+=("$file"); fi ;;
     esac
 done
 

@@ -45,7 +45,7 @@ start_machines() {
         --out "$work/generated" machine-1=10.88.0.11 machine-2=10.88.0.12 machine-3=10.88.0.13 >/dev/null
     write_server_certificate
     for machine in "${masters[@]}"; do
-        cp -r "$work/generated/$machine" "$work/"
+        cp -R "$work/generated/$machine" "$work/"
         install -D -t "$work/$machine/usr/sbin" scripts/kubernetes/masters/fence_lab
         boot "$machine"
         step "$machine" external

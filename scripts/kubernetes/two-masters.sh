@@ -33,7 +33,7 @@ prepare() {
     store_cluster up --owner $$ --size 1 --host "$control" --binary "$almadia" --prefix witness- --directory "$work" >/dev/null
     PATH=$programs:$PATH in_control deploy/control-plane/generate --virtual-ip "$virtual_ip/24" --interface eth0 --out "$work/generated" \
         --witness "$(store_cluster get endpoints | sed s/http/etcd/)/site" machine-1=10.88.0.11 machine-2=10.88.0.12 >/dev/null
-    cp -r "$work"/generated/machine-? "$work/"
+    cp -R "$work"/generated/machine-? "$work/"
 }
 
 boot() {

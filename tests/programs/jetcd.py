@@ -22,7 +22,7 @@ class Jetcd(Program):
         if maven.returncode:
             skip(f"Maven cannot resolve io.etcd:jetcd-core: {maven.stdout[-1000:]}")
         command = ["java", "-XX:TieredStopAtLevel=1", "--source", "25", "-cp", classpath.read_text()]
-        command += [SOURCES / "Client.java"]
+        command += [f"{SOURCES}/Client.java"]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self.client = self.spawn("jetcd", [*command, self.cluster.endpoints], **pipes).process
         self.wait_for("jetcd to acquire a lock", lambda: self._call("lock"))

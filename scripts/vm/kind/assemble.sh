@@ -63,7 +63,7 @@ make_node_image() {
     tar -C "$root" -c --exclude={'./usr/bin/'{docker*,containerd*,ctr},'./usr/sbin/docker*','./usr/share/'{doc,locale,man}} \
         --exclude={./boot,./usr/lib/modules,./var/cache,./var/lib/{apt,dpkg/info},'./dev/*','./etc/systemd/system/*',gconv} . | tar -C "$node" -x
     rm -r "$node"/usr/lib/systemd/system/{multi-user,timers}.target.wants
-    cp -r --no-preserve=mode "$source/images/base/files/." "$node"
+    cp -R --no-preserve=mode "$source/images/base/files/." "$node"
     chmod +x "$node"/{usr/local,kind}/bin/*
     ln -s /opt/programs/{containerd,containerd-shim-runc-v2,ctr} "$node/usr/local/bin/"
     ln -s /opt/programs/kube{adm,ctl,let} "$node/usr/bin/"
@@ -122,7 +122,7 @@ make_lab_images() {
 # The scripts are unchanged. The cluster loses two workers, and gets its pod network from prepare-node.sh.
 copy_checkout() {
     mkdir "$out/checkout"
-    cp -r Cargo.toml LICENSE deploy scripts "$out/checkout/"
+    cp -R .python-version Cargo.toml LICENSE deploy scripts "$out/checkout/"
     awk '/role: worker/ && ++workers > 2 { next }
         { print }
         /role:/ { print "    extraMounts: [{ hostPath: /payload/programs, containerPath: /opt/programs, readOnly: true }]" }
