@@ -30,7 +30,7 @@ run_pytest() {
     # After SIGINT pytest still lists its failures, and in a wide terminal it does not cut their messages.
     pytest_code=0
     COLUMNS=1000 timeout --foreground --signal INT --kill-after 60 "$seconds" "$work/venv/bin/python" -m pytest -q --tb=short \
-        --disable-warnings -rfE -p no:cacheprovider -o console_output_style=none "$@" >"$work/pytest.txt" 2>&1 || pytest_code=$?
+        --disable-warnings -rfE -p no:cacheprovider -o console_output_style=classic "$@" >"$work/pytest.txt" 2>&1 || pytest_code=$?
     read_pytest
 }
 

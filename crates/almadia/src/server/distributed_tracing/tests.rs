@@ -132,7 +132,7 @@ fn metadata(traceparent: &str, tracestate: &str) -> HeaderMap {
     let pairs = [("traceparent", traceparent), ("tracestate", tracestate)];
     let pairs = pairs.into_iter().filter(|(_, value)| !value.is_empty());
     pairs
-        .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))
+        .map(|(name, value)| (name.parse().unwrap(), value.as_bytes().try_into().unwrap()))
         .collect()
 }
 
