@@ -46,14 +46,17 @@ import_base() {
     rm -rf "$root"
 }
 
+# copy_libraries PROGRAM ROOT
+copy_libraries() {
+    local file place
+    scripts/lib/libraries.sh "$1" | while read -r file place; do install -D "$file" "$2$place"; done
+}
+
 # import_libraries PROGRAM NAME: an image with the loader and libraries that a dynamic PROGRAM of this machine needs, on the busybox
 # base; instead of an empty image where no static program is at hand.
 import_libraries() {
-    local root=$work/libraries file
-    mkdir -p "$root"
-    for file in $(ldd "$1" | grep -o '/[^ ]*'); do
-        install -D "$(realpath "$file")" "$root$file"
-    done
+    local root=$work/libraries
+    copy_libraries "$1" "$root"
     tar -C "$root" -c . >"$work/libraries.tar"
     printf 'FROM %s\nADD libraries.tar /\n' "$3" | {
         mkdir -p "$work/context" && mv "$work/libraries.tar" "$work/context/" && cat >"$work/context/Dockerfile"

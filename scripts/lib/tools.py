@@ -47,3 +47,9 @@ def go_program(name: str, source: Path, *flags: str, **env: str) -> Path:
             skip(f"the Go modules of {name} cannot be downloaded")
         go(["go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w", *flags, "-o", CACHE / name], check=True)
     return CACHE / name
+
+
+def libraries(program: str | Path) -> dict[str, Path]:
+    """Returns the loader and the libraries of a program, by their paths in an image or a guest."""
+    lines = subprocess.check_output([SCRIPTS / "lib/libraries.sh", program], text=True).splitlines()
+    return {place: Path(file) for file, place in map(str.split, lines)}

@@ -1,6 +1,5 @@
 """Boots an image of scripts/vm/image.sh in QEMU, without KVM or a network device, and runs commands in it."""
 
-import re
 import shlex
 import shutil
 import socket
@@ -12,7 +11,7 @@ from pathlib import Path
 from typing import Self
 
 from lib.outcome import RETRYABLE, SKIPPED, fail, retryable, skip
-from lib.tools import SCRIPTS
+from lib.tools import SCRIPTS, libraries
 
 VM_SCRIPTS = SCRIPTS / "vm"
 TIMEOUT_SECONDS = 900
@@ -37,8 +36,7 @@ def image(profile: str, *packages: str) -> Path:
 def program(name: str, binary: str | Path) -> dict[str, Path]:
     """Returns a program of the host and its shared libraries, as files for the minimal guest."""
     path = shutil.which(binary) or fail(f"{binary} is not an executable")
-    libraries = re.findall(r"(/\S+) \(0x", subprocess.run(["ldd", path], capture_output=True, text=True).stdout)
-    return {f"/usr/local/bin/{name}": Path(path)} | {library: Path(library) for library in libraries}
+    return {f"/usr/local/bin/{name}": Path(path)} | libraries(path)
 
 
 def copy_files(files: Files, tree: Path) -> None:

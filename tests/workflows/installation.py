@@ -88,5 +88,5 @@ class Installation(Machine):
 
     def _pull(self, image: str) -> str:
         """Returns the start of a command that runs in a container of the image."""
-        volumes = " ".join(f"--volume {path}:{path}:ro" for path in self._volumes)
+        volumes = " ".join(f"--volume {volume}:ro" for volume in self._volumes)
         return f"buildah run {volumes} {self._run(f'buildah from --quiet --pull-always {image}')} --"

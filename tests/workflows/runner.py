@@ -126,7 +126,7 @@ class Runner:
                 run(*machine.command(f"grep '^go ' {inputs['go-version-file']}", directory=WORKSPACE))
                 machine.env["PATH"] += f":{Path(host_program('go')).parent}"
             case "actions/setup-python":
-                machine.env["PATH"] = f"{sys.base_prefix}/bin:{machine.env['PATH']}"
+                machine.env["PATH"] = f"{Path(sys.base_prefix).resolve()}/bin:{machine.env['PATH']}"
                 has_version = f'python3 --version | grep -F "Python $(cat {inputs["python-version-file"]})."'
                 if run(*machine.command(has_version, directory=WORKSPACE), code=None).returncode:
                     skip("the workflow's version of Python must be installed outside the home directories")

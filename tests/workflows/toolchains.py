@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 
 from lib.process import run
-from lib.tools import install
+from lib.tools import install, libraries
 
 from .machine import HOME, Machine
 from .runner import host_program
@@ -67,5 +67,5 @@ class Prebuilt:
         return {Path(PREBUILT).name: self.binary}
 
     def volumes(self) -> list[str]:
-        """Returns what a container needs to run the launcher."""
-        return [PREBUILT, *(word for word in run("ldd", self.binary, code=None).stdout.split() if word[0] == "/")]
+        """Returns what a container needs to run the launcher, each as FILE:PLACE."""
+        return [f"{PREBUILT}:{PREBUILT}", *(f"{file}:{place}" for place, file in libraries(self.binary).items())]

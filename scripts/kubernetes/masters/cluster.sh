@@ -35,14 +35,13 @@ step() {
 
 # import_program_image NAME FILE…: an image with these programs and their libraries. Links to the same file share one copy.
 import_program_image() {
-    local file real library root=$work/image
+    local file real root=$work/image
     mkdir -p "$root/usr/local/bin"
     for file in "${@:2}"; do
         real=$(realpath "$file")
         install -D "$real" "$root/opt/${real##*/}"
         ln -s "/opt/${real##*/}" "$root/usr/local/bin/${file##*/}"
-        # ldd does not list the loader of a binary that uses no library.
-        for library in $({ ldd "$real" || true; readelf -l "$real" | grep interpreter; } 2>/dev/null | grep -o '/[^] ]*'); do install -D "$library" "$root$library"; done
+        copy_libraries "$real" "$root"
     done
     tar -C "$root" -c . | docker import --change 'ENV PATH=/usr/local/bin' - "$1" >/dev/null
     rm -r "$root"
