@@ -11,7 +11,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-FORMAT_VERSION = 57
+FORMAT_VERSION = 61
 # The fields that hold an item's ID or a list of IDs in that version.
 ID_FIELDS = {"id", "parent", "items", "fields", "tuple", "variants", "impls", "implementations"}
 HIDDEN = {"other": "#[doc(hidden)]"}
