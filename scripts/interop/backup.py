@@ -179,7 +179,7 @@ with Member(ALMADIA, "server") as member, contextlib.ExitStack() as stack:
     for number in range(MIB):
         member.call("kv/put", key=base64.b64encode(b"%d" % number).decode(), value=base64.b64encode(os.urandom(1 << 20)).decode())
     wait_for("MinIO", lambda: member.http.open(f"http://{STORE}/minio/health/cluster", timeout=5))
-    s3, admin = Minio(STORE, USER, SECRET, secure=False), MinioAdmin(STORE, StaticProvider(USER, SECRET), secure=False)
+    s3, admin = Minio(STORE, USER, SECRET, secure=False), MinioAdmin(endpoint=STORE, credentials=StaticProvider(USER, SECRET), secure=False)
     s3.make_bucket("bucket")
     for check in (retention_and_encryption, faults, a_busy_store, restores, object_lock, virtual_hosts, a_scaled_set):
         check()

@@ -4,5 +4,5 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 source scripts/lib/tools.sh
 minio=$(find_minio)
-need_python_packages minio-7.2.20 minio==7.2.20
+need_test_packages
 MINIO=$minio PYTHONPATH=scripts PYTHONDONTWRITEBYTECODE=1 exec "$python" scripts/interop/backup.py
