@@ -7,6 +7,10 @@
 # loader's own directories, such as the libgcc of a separately installed compiler, goes to /usr/lib.
 set -euo pipefail
 
-# ldd does not list the loader of a program that uses no library.
-readelf -l "$1" 2>/dev/null | sed -n 's/.*interpreter: \(.*\)]/\1 \1/p' || true
-{ ldd "$1" 2>/dev/null || true; } | awk '$2 == "=>" && $1 !~ /^\// && $3 ~ /^\// { print $3, ($3 ~ /^(\/usr)?\/lib/ ? $3 : "/usr/lib/" $1) }'
+{
+    ldd "$1" || true
+    # ldd does not list the loader of a program that uses no library.
+    readelf -l "$1" | sed -n 's/.*interpreter: \(.*\)]/\1/p' || true
+} 2>/dev/null | awk '
+    $1 ~ /^\// { print $1, $1; next }
+    $2 == "=>" && $3 ~ /^\// { print $3, ($3 ~ /^(\/usr)?\/lib/ ? $3 : "/usr/lib/" $1) }' | sort -u
