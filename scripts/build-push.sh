@@ -5,7 +5,7 @@
 #   TAG=0.5.0                 default: the version in Cargo.toml
 #   BINARY=FILE               a static program that is there already (scripts/build-musl.sh makes one); default: built in a
 #                             container from these sources, so that the host needs no Rust
-#   RUST=rust:1.100-alpine     the image in which it is built; scripts/rust-image.sh makes one where none can be pulled
+#   RUST=rust:1.100-alpine    the image in which it is built; scripts/rust-image.sh makes one where none can be pulled
 #   BASE=alpine:3.22          what the client's image is built on: any image with a shell
 #   ETCDCTL=FILE              the etcdctl in the client's image, or `none`; default: Debian's, fetched by scripts/fetch-etcd.sh
 #   PUSH=0                    build only

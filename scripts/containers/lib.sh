@@ -135,7 +135,6 @@ is_ready() { client timeout 2 wget -q -O /dev/null "http://almadia-$1.$peers:238
 
 # run_pod FILE NAME: the containers of a rendered pod that ends, as they stand there; its exit code is theirs.
 run_pod() {
-    # Debian's own interpreter, which is the one that Debian's package serves.
     "$python" scripts/containers/pod.py "$1" "$2" "$image" "$work/pki" --label "$run" --network "$run"
 }
 

@@ -1,7 +1,6 @@
 //! Sets how long the allocator keeps freed memory.
 //!
-//! A longer delay causes fewer page faults, but one second adds about 50 MiB during large writes, and even 10 ms add
-//! 10 MiB or more.
+//! A longer delay causes fewer page faults, but a small budget has no room for what large writes free meanwhile.
 
 use mimalloc::sys::{mi_option_arena_purge_mult, mi_option_purge_delay};
 
