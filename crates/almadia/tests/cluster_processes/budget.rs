@@ -158,3 +158,12 @@ async fn only_small_budget_shortens_purge_delay() {
         deployment.says_all(0, &["returns freed memory", delay]).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn purge_delay_from_environment_overrides_budget() {
+    let mut deployment = Deployment::planned_with(1, &["--memory-budget-bytes=64MiB", "--log-level=debug"]);
+    let mut member = deployment.cluster.command(0);
+    member.env("MIMALLOC_PURGE_DELAY", "25");
+    deployment.cluster.start_as(0, member).unwrap();
+    deployment.says(0, "returns freed memory after 25 ms").await;
+}
