@@ -101,6 +101,8 @@ def test_other_client_fills_store_meanwhile(start_cluster, etcd, almadia):
     with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         assert any(line.startswith("restore") for line in process.stdout)
         fill(member, "/other/", 7)
+        # etcd's size lacks what it has not committed, and this burst is far larger than the reserve for that.
+        member.call("maintenance/hash")
         last = process.stdout.read().splitlines()[-1]
     assert process.returncode == 1 and "can be resumed" in last and "--ignore-quota" in last
     check_writable(member)
