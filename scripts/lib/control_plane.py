@@ -83,6 +83,8 @@ class ControlPlane(Application):
 
     def _is_ready(self) -> bool:
         self.tls = ssl.create_default_context(cafile=self._certificate)
+        # Kubernetes 1.17 generates a certificate without an authority key identifier.
+        self.tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
         self.open("GET", "/readyz").close()
         return all(self.get(f"/api/v1/namespaces/{name}") for name in ("default", "kube-system"))
 
