@@ -1,6 +1,26 @@
 """Measures the cost of each event under each count, at a usual size and at ten times that. Needs Go.
 
-Without ALMADIA_ETCD_BIN, etcd is left out. docs/benchmarks.md describes the method.
+Without ALMADIA_ETCD_BIN, etcd is left out. A count is built on one member. Each of its items has its own prefix with up
+to ten keys, and authentication is enabled only for users, roles and permissions. The build is measured, and then:
+
+  puts             500 or 5,000 puts, spread over the prefixes
+  change of users  an unrelated user and its role are added and deleted
+  reconnection     all connections break; watchers resume and get one event each, leases are renewed, and lock waiters
+                   queue again
+  restart          the same, after the member has stopped and started
+  leader change    the leadership moves to a second member, which joins only for this event, and back
+  large deletion   one request deletes all keys
+  compaction       the whole history is compacted
+  tear-down        the items are removed one by one, and the keys are deleted and compacted
+
+The `resume` and `deletion` counts have other events, and must also need at most etcd's CPU time. In the former, the
+watchers share a stream, and resume after a restart, which is not counted, over changes of 512 B to other keys. In the
+latter, each unwatched prefix has 50 keys, and one transaction deletes all of these prefixes.
+
+Each event runs once. It ends when every watcher has received exactly its events, the lock has passed to the next
+waiter, and the members are idle again. The figures are the members' CPU time, and the peak resident memory of the
+largest one. An event is abandoned after 10 s of CPU time, and growth is calculated from at least 10 ms. A wrong key,
+item or event, or a stall, ends the benchmark, except on etcd, where it is reported in its cell.
 """
 
 import dataclasses
