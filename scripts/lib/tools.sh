@@ -5,7 +5,6 @@
 
 tools_cache=${XDG_CACHE_HOME:-$HOME/.cache}/almadia-tools
 tools_checkout=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
-python_version=$(<"$tools_checkout/.python-version")
 helm_version=v3.19.0
 kubernetes_validate_version=1.37.0
 
@@ -48,14 +47,20 @@ need_any_helm() {
     if [ -z "$helm" ]; then need_helm; fi
 }
 
+# Read on demand: scripts that need no Python also run in a copy of this directory alone.
+python_version() { cat "$tools_checkout/.python-version"; }
+
 need_python() {
-    python3 -c "import sys; sys.exit(sys.version_info < (${python_version/./, }))" 2>/dev/null ||
-        unavailable "python3 must be Python $python_version or later"
+    local version
+    version=$(python_version) || exit
+    python3 -c "import sys; sys.exit(sys.version_info < (${version/./, }))" 2>/dev/null ||
+        unavailable "python3 must be Python $version or later"
 }
 
 # need_python_packages NAME PACKAGE==VERSION…: sets `python` to one that has them.
 need_python_packages() {
-    local environment=$tools_cache/python-$python_version/$1
+    local environment
+    environment=$tools_cache/python-$(python_version)/$1
     python=$environment/bin/python
     { [ -x "$environment/bin/pip" ] || { need_python && python3 -m venv "$environment"; }; } &&
         "$python" -m pip install --quiet --disable-pip-version-check "${@:2}" || unavailable "${*:2} cannot be installed"
@@ -65,7 +70,7 @@ need_python_packages() {
 need_test_packages() {
     local requirements=$tools_checkout/tests/requirements.txt name
     name=pytest-$(cksum <"$requirements" | cut -d ' ' -f 1)
-    python=$tools_cache/python-$python_version/$name/bin/python
+    python=$tools_cache/python-$(python_version)/$name/bin/python
     if [ ! -e "$python.installed" ]; then
         need_python_packages "$name" --requirement "$requirements"
         touch "$python.installed"

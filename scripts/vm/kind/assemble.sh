@@ -122,7 +122,7 @@ make_lab_images() {
 # The scripts are unchanged. The cluster loses two workers, and gets its pod network from prepare-node.sh.
 copy_checkout() {
     mkdir "$out/checkout"
-    cp -R .python-version Cargo.toml LICENSE deploy scripts "$out/checkout/"
+    cp -R Cargo.toml LICENSE deploy scripts "$out/checkout/"
     awk '/role: worker/ && ++workers > 2 { next }
         { print }
         /role:/ { print "    extraMounts: [{ hostPath: /payload/programs, containerPath: /opt/programs, readOnly: true }]" }
