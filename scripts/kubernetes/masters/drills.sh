@@ -58,18 +58,18 @@ sees_all_servers() {
 }
 
 # Each balancer sees three API servers and three members, each master runs its controllers, and one holds the address.
+# A balancer takes 6 s to notice that an API server has stopped, so each is also asked directly.
 is_whole() {
     local machine
     for machine in "${masters[@]}"; do
-        sees_all_servers "$machine" && on "$machine" pgrep kube-scheduler && on "$machine" pgrep kube-controller || return
+        sees_all_servers "$machine" && api_is_ready "$machine" || return
+        on "$machine" pgrep kube-scheduler && on "$machine" pgrep kube-controller || return
     done
     [ "$failover" = keepalived ] || all_in_pacemaker || return
     [ "$(holders | wc -l)" = 1 ] && all_ready
 }
-settle() {
-    wait_for 300 "a whole control plane" is_whole
-    sleep 5
-}
+stays_whole() { is_whole && sleep 5 && is_whole; }
+settle() { wait_for 300 "a whole control plane" stays_whole; }
 
 # Sets `victim` to the holder of the virtual IP, and makes it the store's leader too.
 choose_victim() {

@@ -62,9 +62,10 @@ YAML
     configure_image "${store_image%/*}" "$tag"
 }
 
+runs_new_kubelet() { [ "$(kubectl get node "$1" -o jsonpath='{.status.nodeInfo.kubeletVersion}')" = "v$upgrade_to" ]; }
+
 all_upgraded() {
-    [ "$(kubectl get nodes "${masters[@]}" --no-headers | grep -cF " v$upgrade_to")" = 3 ] &&
-        [ "$(kubectl -n kube-system get pods -l component=kube-apiserver -o jsonpath='{..spec.containers[*].image}' | grep -oF ":v$upgrade_to" | wc -l)" = 3 ]
+    [ "$(kubectl -n kube-system get pods -l component=kube-apiserver -o jsonpath='{..spec.containers[*].image}' | grep -oF ":v$upgrade_to" | wc -l)" = 3 ]
 }
 
 drill_upgrade() {
@@ -79,6 +80,8 @@ drill_upgrade() {
         step "$machine" "$name"
         name=upgrade-other
         on "$machine" pkill -x kubelet
+        # The new kubelet restarts the static pods, and a starting API server denies all requests.
+        wait_for 120 "the new kubelet on $machine" runs_new_kubelet "$machine"
         settle
         expect_image "$machine" "${store_image%:*}:$next_tag"
     done
