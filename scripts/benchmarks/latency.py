@@ -108,9 +108,9 @@ def background(options: Options) -> Iterator[Row]:
     """2,000 puts/s on three members during a snapshot and a backup of 600,000 keys."""
     keys, seconds = options.size(600_000, 2000), options.size(12, 1)
     for name, binary in options.systems(baseline=True).items():
-        with running(3, binary) as cluster, ThreadPoolExecutor() as pool:
+        with running(3, binary) as cluster, contextlib.ExitStack() as files, ThreadPoolExecutor() as pool:
             preload(cluster, HOT_KEYS + keys, 400)
-            for title, job in jobs(cluster, is_etcd=name == "etcd").items():
+            for title, job in jobs(cluster, files, is_etcd=name == "etcd").items():
                 os.sync()
                 usage, took = MemberUsage(cluster), pool.submit(timed, job)
                 load = {"rate": options.size(2000, 100), "clients": 1024, "duration": seconds}
@@ -124,23 +124,24 @@ def background(options: Options) -> Iterator[Row]:
                 yield Row(f"{name}: puts beside {title}", "", result, usage.cpu(), usage.memory(), published=published)
 
 
-def jobs(cluster: Cluster, is_etcd: bool) -> dict[str, Callable[[], object]]:
+def jobs(cluster: Cluster, files: contextlib.ExitStack, is_etcd: bool) -> dict[str, Callable[[], object]]:
+    """The snapshots stay until `files` is closed: with the mount option `discard`, deleting one stalls all syncs."""
     leader = cluster.leader()
     save = [f"--endpoints={leader.url}", "snapshot", "save"]
 
     def save_with(program: str, parent: str | Path) -> None:
-        with tempfile.TemporaryDirectory(dir=parent) as directory:
-            run(program, *save, f"{directory}/file")
+        directory = files.enter_context(tempfile.TemporaryDirectory(dir=parent))
+        run(program, *save, f"{directory}/file")
 
     found: dict[str, Callable[[], object]] = {NO_JOB: lambda: None}
+    if not is_etcd:
+        found["almadia snapshot save"] = lambda: save_with(ALMADIA, leader.root)
     if etcdctl := os.environ.get("ALMADIA_ETCDCTL_BIN"):
-        # etcdctl syncs its whole file at the end, which delays every other sync on that disk.
+        # etcdctl syncs its whole file at the end, which delays every other sync on that disk, so that job is the last.
         found["etcdctl snapshot save to another device"] = lambda: save_with(etcdctl, "/dev/shm")
         found["etcdctl snapshot save to the members' disk"] = lambda: save_with(etcdctl, leader.root)
     else:
         note("SKIPPED: etcdctl snapshot save, because ALMADIA_ETCDCTL_BIN is not set")
-    if not is_etcd:
-        found["almadia snapshot save"] = lambda: save_with(ALMADIA, leader.root)
     return found
 
 
