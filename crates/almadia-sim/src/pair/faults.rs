@@ -24,6 +24,10 @@ const BACKLOG_VALUE_BYTES: usize = 25_000;
 const NARROW_BYTES_PER_MS: u64 = 100;
 const NARROW_MS: u64 = 10_000;
 
+/// A pause of the peer that the confirmation of its promotion outlasts, and the time in it at which the puts arrive.
+const CONFIRMATION_MS: u64 = 500;
+const CONFIRMATION_BACKLOG_MS: u64 = 400;
+
 const STORE_FAULTS: &[(StoreFault, &str)] = &[
     (StoreFault::Down, "witness down"),
     (StoreFault::Slow, "witness slow"),
@@ -139,6 +143,16 @@ struct TakeoverProgress {
     is_elected: bool,
 }
 
+/// When the link of a sole voter narrows, which happens at most once in a run.
+#[derive(Clone, Copy)]
+enum Narrowing {
+    Never,
+    /// As soon as a sole voter leads after this time.
+    FromMs(u64),
+    /// After the peer has caught up, while it is about to confirm that.
+    AtPromotion,
+}
+
 /// Injects the faults of the witness, and those that depend on the progress of a takeover.
 pub(crate) struct WitnessFaults {
     rng: SeededRng,
@@ -146,8 +160,7 @@ pub(crate) struct WitnessFaults {
     /// The chance of a fault at each step of a takeover, and of a fault of the witness in each second.
     per_mille: (u64, u64),
     round_trip_ms: u64,
-    /// Whether the link narrows at the next takeover, and when that ends.
-    narrows: bool,
+    narrowing: Narrowing,
     narrow_until_ms: u64,
     progress: BTreeMap<usize, TakeoverProgress>,
 }
@@ -162,7 +175,11 @@ impl WitnessFaults {
             } else {
                 0
             },
-            narrows: rng.per_mille(150),
+            narrowing: match (rng.per_mille(150), seed % 10) {
+                (_, 9) => Narrowing::AtPromotion,
+                (true, _) => Narrowing::FromMs(0),
+                (false, _) => Narrowing::Never,
+            },
             narrow_until_ms: 0,
             rng,
             until_ms,
@@ -180,7 +197,7 @@ impl WitnessFaults {
             return;
         }
         let mut done = Vec::from_iter(
-            self.narrow_link(world, clients)
+            self.narrow_link(world, applier, clients)
                 .map(|machine| (machine, "narrow link")),
         );
         if now_ms.is_multiple_of(1_000) && self.rng.per_mille(self.per_mille.1) {
@@ -209,18 +226,28 @@ impl WitnessFaults {
     }
 
     /// Gives a sole voter large values that its peer must fetch slowly. Returns its machine.
-    fn narrow_link(&mut self, world: &World, clients: &mut Clients) -> Option<usize> {
+    fn narrow_link(&mut self, world: &World, applier: &mut Applier, clients: &mut Clients) -> Option<usize> {
         let now_ms = world.now_ms();
         world
             .net
             .throttle((now_ms < self.narrow_until_ms).then_some(NARROW_BYTES_PER_MS));
-        let (machine, _) = self
-            .progress
-            .iter()
-            .find(|(_, progress)| self.narrows && progress.is_elected)?;
-        (self.narrows, self.narrow_until_ms) = (false, now_ms + NARROW_MS);
-        clients.send_burst(world, *machine, BACKLOG_PUTS, BACKLOG_VALUE_BYTES);
-        Some(*machine)
+        let (&machine, _) = self.progress.iter().find(|(_, progress)| progress.is_elected)?;
+        match self.narrowing {
+            Narrowing::FromMs(from_ms) if now_ms >= from_ms => {
+                (self.narrowing, self.narrow_until_ms) = (Narrowing::Never, now_ms + NARROW_MS);
+                clients.send_burst(world, machine, BACKLOG_PUTS, BACKLOG_VALUE_BYTES);
+                Some(machine)
+            }
+            Narrowing::AtPromotion => {
+                // The chance spreads the pause over the ticks in which the leader learns of the peer's progress.
+                let host = caught_up_peer(world, machine).filter(|_| self.rng.per_mille(200))?;
+                let for_ms = CONFIRMATION_MS;
+                applier.add(now_ms, Fault::Pause { host, for_ms });
+                self.narrowing = Narrowing::FromMs(now_ms + CONFIRMATION_BACKLOG_MS);
+                None
+            }
+            Narrowing::FromMs(_) | Narrowing::Never => None,
+        }
     }
 
     fn disturb_store(&mut self, witness: &SimWitness, machine: usize, now_ms: u64) -> &'static str {
@@ -265,4 +292,12 @@ impl WitnessFaults {
             .into_iter()
             .find_map(|(is_new, step)| is_new.then_some(step))
     }
+}
+
+/// Returns another machine whose log ends with the same entry as that of `leader`.
+fn caught_up_peer(world: &World, leader: usize) -> Option<usize> {
+    let last = |host: &Host| host.wal()?.last();
+    let end = last(&world.hosts[leader])?;
+    let mut peers = world.hosts.iter().filter(|host| host.index != leader);
+    peers.find(|host| last(host) == Some(end)).map(|host| host.index)
 }
