@@ -138,7 +138,8 @@ def run(description: str | None, benchmarks: Mapping[str, Benchmark], rounds: in
 
 
 def _parse(description: str | None, benchmarks: Mapping[str, Benchmark], rounds: int) -> tuple[list[str], Options]:
-    listing = [f"  {name:16}{(run.__doc__ or '').splitlines()[0]}" for name, run in benchmarks.items()]
+    width = max(map(len, benchmarks))
+    listing = [f"  {name:{width}}  {(run.__doc__ or '').splitlines()[0]}" for name, run in benchmarks.items()]
     parser = argparse.ArgumentParser(
         description=description,
         epilog="\n".join(["benchmarks:", *listing]),
