@@ -5,6 +5,7 @@
 
 use super::client::PeerClient;
 use super::commit_delay::CommitDelay;
+use super::delivered::DeliveredSnapshots;
 use super::encoder::BatchEncoder;
 use super::error::{RpcError, network_error};
 use crate::follower_commit::Announcement;
@@ -48,6 +49,7 @@ struct SharedState {
     peer_metrics: Arc<PeerMetrics>,
     liveness: Arc<Liveness>,
     purge_guards: PurgeGuards,
+    delivered: DeliveredSnapshots,
 }
 
 struct AppendSession<'s, S> {
@@ -104,6 +106,7 @@ where
         peer_metrics: requests.peer_metrics.clone(),
         liveness: requests.liveness.clone(),
         purge_guards: client.state.purge_guards.clone(),
+        delivered: client.state.delivered.clone(),
     };
     let peer = (MemberId(requests.target), pipe);
     let session = AppendSession::begin(&mut client.append, peer, (first, input), shared);
@@ -157,7 +160,8 @@ where
         if self.in_flight.is_empty() {
             self.deadline = Instant::now() + RESPONSE_TIMEOUT;
         }
-        let frame = self.shared.encoder.encode(batch);
+        let replacement = self.shared.delivered.replacement(self.peer, batch);
+        let frame = self.shared.encoder.encode(replacement.as_ref().unwrap_or(batch));
         let previous = to_position(batch.prev_log_id.as_ref()).0;
         self.in_flight.push_back((frame.len(), previous));
         self.in_flight_bytes += frame.len();
@@ -284,6 +288,7 @@ where
             rollbacks.record_acknowledged(session.peer, term, *last);
         }
         Ok(Err(AppendError::Conflict { log_id: at, .. })) => {
+            session.shared.delivered.forget(session.peer);
             rollbacks.record_conflict(session.peer, term, *at)
         }
         Ok(Err(AppendError::HigherVote(_))) => {}

@@ -7,6 +7,7 @@ mod append;
 mod client;
 mod commit_delay;
 mod control;
+mod delivered;
 mod encoder;
 mod error;
 mod heartbeat;

@@ -3,6 +3,7 @@
 //! The receiver keeps and reports the files of an interrupted transfer, so only the missing bytes are resent. If it
 //! lacks disk space, it reports how much is free; the leader then garbage-collects its files and may compact history.
 
+use super::delivered::DeliveredSnapshots;
 use crate::background::{BackgroundJob, Urgency};
 use crate::metrics::RaftMetrics;
 use crate::network::Pipe;
@@ -53,6 +54,7 @@ pub struct OutboundSnapshotSource {
     pub purge_guards: PurgeGuards,
     /// Low-space reports from receivers.
     pub shortage: LowSpaceReport,
+    pub(super) delivered: DeliveredSnapshots,
     logged_failures: Arc<Mutex<LogThrottle<(MemberId, String)>>>,
 }
 
@@ -64,6 +66,7 @@ impl OutboundSnapshotSource {
             newest,
             purge_guards: PurgeGuards::default(),
             shortage: LowSpaceReport::default(),
+            delivered: DeliveredSnapshots::default(),
             logged_failures: Arc::new(Mutex::new(LogThrottle::new(LOGGED_FAILURES_MAX))),
         }
     }
@@ -215,7 +218,10 @@ async fn transfer(
     sent.ok_or_else(|| failure("the log after the snapshot was purged during the transfer"))??;
     // This wait holds no file. With a deadline, an installation that takes longer would be repeated forever.
     match receive_receipt(&mut pipe).await?.kind {
-        Some(SnapshotAckKind::Done(seen)) => Ok(SnapshotResponse::new(seen.into())),
+        Some(SnapshotAckKind::Done(seen)) => {
+            state.delivered.record(log.peer, index);
+            Ok(SnapshotResponse::new(seen.into()))
+        }
         other => Err(failure(format!(
             "unexpected response to the end of the snapshot: {other:?}"
         ))),

@@ -25,6 +25,13 @@ async fn left_behind(keys: impl Iterator<Item = u64>) -> (TestCluster, Member, M
     let follower = world.ids().into_iter().find(|other| *other != id).unwrap();
     let leader = world.member(id);
     world.isolate(follower, true);
+    put_noise(&leader, keys).await;
+    drop_log(&leader).await;
+    world.record_frames();
+    (world, leader, follower)
+}
+
+async fn put_noise(leader: &Member, keys: impl Iterator<Item = u64>) {
     for key in keys {
         let put = Put {
             key: key.to_string().into(),
@@ -33,15 +40,16 @@ async fn left_behind(keys: impl Iterator<Item = u64>) -> (TestCluster, Member, M
         };
         leader.propose(Kind::Put(put).into()).await.unwrap();
     }
-    drop_log(&leader).await;
-    world.record_frames();
-    (world, leader, follower)
+}
+
+fn bytes_on(world: &TestCluster, lane: Lane) -> u64 {
+    let frames = world.recorded_frames().into_iter();
+    let frames = frames.filter(|frame| frame.lane == lane);
+    frames.map(|frame| frame.bytes as u64).sum()
 }
 
 fn snapshot_bytes(world: &TestCluster) -> u64 {
-    let frames = world.recorded_frames().into_iter();
-    let frames = frames.filter(|frame| frame.lane == Lane::Snapshot);
-    frames.map(|frame| frame.bytes as u64).sum()
+    bytes_on(world, Lane::Snapshot)
 }
 
 async fn until(what: &str, is_done: impl Fn() -> bool) {
@@ -70,6 +78,27 @@ async fn snapshot_transfer_resumes_after_receiver_crash() {
     assert!(get(&member, "23").await == Some(noise(23)));
     let sent = snapshot_bytes(&world);
     assert!(sent < BYTES / 4 * 5, "{sent} bytes were sent for {BYTES}");
+}
+
+/// The snapshot is newer than the checkpoint after which openraft resumes replication.
+#[tokio::test(start_paused = true)]
+async fn entries_in_a_snapshot_are_not_sent_again() {
+    let (world, leader, follower) = left_behind(0..24).await;
+    put_noise(&leader, 24..48).await;
+    sleep(Duration::from_secs(1)).await;
+    let before = bytes_on(&world, Lane::Append);
+    world.isolate(follower, false);
+    let member = world.member(follower);
+    let has_caught_up = || member.view().revision() == leader.view().revision();
+    until("the snapshot is installed", has_caught_up).await;
+    leader.propose(put("after", "the snapshot")).await.unwrap();
+    until("replication resumes", has_caught_up).await;
+    assert!(snapshot_bytes(&world) > 48 * VALUE_BYTES);
+    let appended = bytes_on(&world, Lane::Append) - before;
+    assert!(
+        appended < 6 * VALUE_BYTES,
+        "{appended} bytes of entries were sent"
+    );
 }
 
 /// Returns the leader and a new learner that has begun to install its first snapshot.

@@ -9,6 +9,7 @@ use crate::wire::append::{decode_batch, encode_response};
 use almadia_command::{LogIndex, Proposal, Term, Ticket};
 use futures_util::stream;
 use openraft::EntryPayload;
+use openraft::raft::StreamAppendError;
 use tokio::time::timeout;
 
 const A_WHILE: Duration = Duration::from_secs(1);
@@ -48,6 +49,34 @@ fn shared() -> SharedState {
         peer_metrics: Arc::default(),
         liveness: Arc::new(Liveness::new(Settings::default())),
         purge_guards: PurgeGuards::default(),
+        delivered: DeliveredSnapshots::default(),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_of_a_delivered_snapshot_are_left_out_until_a_conflict() {
+    let delivered = DeliveredSnapshots::default();
+    delivered.record(PEER, LogIndex(12));
+    for expected in [[(10, 0), (12, 0), (12, 2)], [(8, 2), (10, 2), (12, 2)]] {
+        let (mut idle_pipe, (pipe, mut peer)) = (None, Pipe::pair());
+        let shared = SharedState {
+            delivered: delivered.clone(),
+            ..shared()
+        };
+        let input = (batch(8, 2), stream::iter([batch(10, 2), batch(12, 2)]));
+        let session = AppendSession::begin(&mut idle_pipe, (PEER, pipe), input, shared);
+        let mut responses = std::pin::pin!(stream::unfold(Some(session), next));
+        assert!(timeout(A_WHILE, responses.next()).await.is_err());
+        for (previous, count) in expected {
+            let sent = decode_batch(peer.receive.try_recv().unwrap()).unwrap();
+            assert_eq!(
+                (sent.prev_log_id, sent.entries.len()),
+                (Some(at(previous)), count)
+            );
+        }
+        let conflict = StreamAppendError::Conflict(at(expected[0].0));
+        peer.send.send(encode_response(&Err(conflict))).await.unwrap();
+        assert!(matches!(responses.next().await, Some(Ok(Err(_)))));
     }
 }
 
