@@ -1,4 +1,4 @@
-//! Leaves the entries out of a batch if the peer has received them in a snapshot.
+//! Leaves out the entries that a peer has received in a snapshot.
 //!
 //! A snapshot has the newest state, but openraft resumes replication after the last checkpoint that it knows of, up to
 //! 64 MiB of log earlier. The leader does not assume that the peer still has these entries: it sends an empty batch
