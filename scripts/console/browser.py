@@ -312,7 +312,7 @@ def a_diff_and_its_undo_command(page: Page, cluster: Cluster, asked: str) -> Non
         assert cluster.post(asked, "kv/range", key=text(key))["kvs"][0]["value"] == text(before), undo_change
         run_in_shell(cluster, asked, undo_creation)
         assert "kvs" not in cluster.post(asked, "kv/range", key=text(key)), undo_creation
-        cluster.acknowledged_keys.discard(text(key))
+        del cluster.acknowledged_keys[text(key)]
     page.tall_shot("keys", "#view-keys .pair")
 
 
@@ -656,14 +656,12 @@ def a_user_without_root(page):
 
 def signing_in(page, cluster, asked):
     step("where permissions count: a form, wrong and right passwords, and the page goes on")
-    cluster.post(asked, "auth/user/add", name="root", password="secret")
-    cluster.post(asked, "auth/user/grant", user="root", role="root")
     cluster.post(asked, "auth/user/add", name="ana", password="hers")
     cluster.post(asked, "auth/role/add", name="reader")
     for permission in ({"key": text("/tree/b/"), "range_end": text("/tree/b0")}, {"key": text("console/history")}):
         cluster.post(asked, "auth/role/grant", name="reader", perm=permission)
     cluster.post(asked, "auth/user/grant", user="ana", role="reader")
-    cluster.post(asked, "auth/enable")
+    cluster.enable_auth(asked, "secret")
     dialog = lambda: page.run("return document.getElementById('sign-in').open")
     wait("to be asked who one is", dialog)
     for password in ("wrong", "secret"):
@@ -737,6 +735,7 @@ def main():
             the_asked_member_dies(page, cluster, asked)
             a_user_without_root(page)
             the_policy_bites(page)
+            cluster.audit()
         except BaseException as error:
             # A browser that does not respond must not replace the first error.
             with contextlib.suppress(Exception):

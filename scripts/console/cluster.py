@@ -53,7 +53,9 @@ class Cluster:
         self.members = lib.cluster.Cluster([spec] * members, prefix="almadia-", directory=self.directory)
         self.client = {member.name: member.url for member in self.members}
         self.names = list(self.client)
-        self.acknowledged_keys = set()
+        # The revision of each key's first acknowledged put since its last deletion.
+        self.acknowledged_keys = {}
+        self.root_password = None
         CLUSTERS.append(self)
 
     def audit(self):
@@ -61,9 +63,18 @@ class Cluster:
         self.members.check_running()
         for member in self.members.responsive():
             with contextlib.suppress(OSError):
-                for key in list(self.acknowledged_keys):
-                    if "kvs" not in self.post(member.name, "kv/range", key=key):
+                if self.root_password:
+                    member.log_in("root", self.root_password)
+                for key, revision in list(self.acknowledged_keys.items()):
+                    found = self.post(member.name, "kv/range", key=key).get("kvs")
+                    # A later put creates a lost key again.
+                    if not found or int(found[0]["create_revision"]) > revision:
                         fail(f"an acknowledged write is lost: {base64.b64decode(key)}")
+
+    def enable_auth(self, name: str, root_password: str) -> None:
+        self.members[name].add_user("root", root_password)
+        self.post(name, "auth/enable")
+        self.root_password = root_password
 
     def fault(self, what, name, *more):
         """Cuts a member off its peers, or lets it back."""
@@ -72,12 +83,12 @@ class Cluster:
 
     def post(self, name, path, /, **body):
         if path == "kv/deleterange":
-            self.acknowledged_keys.discard(body["key"])
+            self.acknowledged_keys.pop(body["key"], None)
         return self.members[name].call(path, timeout=10, **body)
 
     def put(self, name, key, value, lease=0):
         response = self.post(name, "kv/put", key=text(key), value=text(value), lease=str(lease))
-        self.acknowledged_keys.add(text(key))
+        self.acknowledged_keys.setdefault(text(key), int(response["header"]["revision"]))
         return response
 
     def leader(self, among=None):
