@@ -115,15 +115,7 @@ impl LoginThrottle {
             return Ok(());
         }
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        for (key, max) in self.keys(attempt) {
-            if recent
-                .get(&key)
-                .is_some_and(|failures| !failures.allowed.has(WINDOW / max, now.into()))
-            {
-                self.refused.inc();
-                return Err(ApiError::TooManyLogins);
-            }
-        }
+        self.check_limits(&recent, attempt, now)?;
         if let Some(repeated) = recent.get_mut(&ThrottleKey::Repeated(attempt.fingerprint)) {
             repeated.add(self.failures_max, now);
             return Err(ApiError::AuthenticationFailed);
@@ -131,15 +123,26 @@ impl LoginThrottle {
         Ok(())
     }
 
-    /// Records a failed login.
-    pub(crate) fn note_wrong(&self, attempt: &LoginAttempt<'_>, now: Instant) {
+    /// Returns the result of a verified attempt, and records it if it has failed.
+    ///
+    /// # Errors
+    /// The password is wrong, or other attempts have reached a limit during its verification. The latter error hides
+    /// whether the password was correct, so concurrent guesses reveal no more than sequential ones.
+    pub(crate) fn finish(
+        &self,
+        attempt: &LoginAttempt<'_>,
+        is_correct: bool,
+        now: Instant,
+    ) -> Result<(), ApiError> {
+        let result = is_correct.then_some(()).ok_or(ApiError::AuthenticationFailed);
         if self.failures_max == 0 {
-            return;
+            return result;
         }
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        // The same login was checked concurrently.
-        if recent.contains_key(&ThrottleKey::Repeated(attempt.fingerprint)) {
-            return;
+        self.check_limits(&recent, attempt, now)?;
+        // A login that was verified twice at the same time counts once.
+        if is_correct || recent.contains_key(&ThrottleKey::Repeated(attempt.fingerprint)) {
+            return result;
         }
         for (key, max) in self.keys(attempt) {
             if recent.len() >= REMEMBERED_MAX && !recent.contains_key(&key) {
@@ -151,6 +154,25 @@ impl LoginThrottle {
             });
             failures.add(max, now);
         }
+        result
+    }
+
+    fn check_limits(
+        &self,
+        recent: &BTreeMap<ThrottleKey, FailureCounter>,
+        attempt: &LoginAttempt<'_>,
+        now: Instant,
+    ) -> Result<(), ApiError> {
+        for (key, max) in self.keys(attempt) {
+            if recent
+                .get(&key)
+                .is_some_and(|failures| !failures.allowed.has(WINDOW / max, now.into()))
+            {
+                self.refused.inc();
+                return Err(ApiError::TooManyLogins);
+            }
+        }
+        Ok(())
     }
 
     fn keys(&self, attempt: &LoginAttempt<'_>) -> impl Iterator<Item = (ThrottleKey, u32)> {
@@ -171,7 +193,6 @@ impl LoginThrottle {
 
 impl FailureCounter {
     fn add(&mut self, max: u32, now: Instant) {
-        // Failures that were checked concurrently lock a user out for no longer than sequential ones.
         self.allowed.take_up_to(WINDOW / max, now.into());
         self.since = now;
     }
@@ -215,6 +236,10 @@ mod tests {
         }
     }
 
+    fn fail(throttle: &LoginThrottle, user: &str, address: Option<IpAddr>, now: Instant) {
+        assert!(throttle.finish(&guess(user, address), false, now).is_err());
+    }
+
     /// Returns the number of wrong passwords that are checked before logins are throttled.
     fn wrong_until_refused(
         throttle: &LoginThrottle,
@@ -226,7 +251,7 @@ mod tests {
             .find(|_| {
                 let refused = throttle.permit(&guess(user, address), now).is_err();
                 if !refused {
-                    throttle.note_wrong(&guess(user, address), now);
+                    fail(throttle, user, address, now);
                 }
                 refused
             })
@@ -258,18 +283,38 @@ mod tests {
     }
 
     #[test]
+    fn result_is_hidden_if_the_limit_was_reached_during_verification() {
+        let (throttle, now) = (throttle(1), Instant::now());
+        let attempts = [true, true, false, false, true].map(|is_correct| (guess("root", None), is_correct));
+        for (attempt, _) in &attempts {
+            throttle.permit(attempt, now).unwrap();
+        }
+        let results = attempts.map(|(attempt, is_correct)| throttle.finish(&attempt, is_correct, now));
+        assert!(matches!(
+            results,
+            [
+                Ok(()),
+                Ok(()),
+                Err(ApiError::AuthenticationFailed),
+                Err(ApiError::TooManyLogins),
+                Err(ApiError::TooManyLogins)
+            ]
+        ));
+    }
+
+    #[test]
     fn throttles_per_address_and_per_user() {
         let (throttle, start) = (throttle(10), Instant::now());
         let address = Some(IpAddr::from([10, 0, 0, 1]));
         let names = (0..1000).take_while(|name| {
             let name = format!("user{name}");
-            throttle.note_wrong(&guess(&name, address), start);
+            fail(&throttle, &name, address, start);
             throttle.permit(&guess(&name, address), start).is_ok()
         });
         assert_eq!(names.count(), 99);
         let from = |number: u32| Some(IpAddr::from(number.to_be_bytes()));
         let addresses = (1000..10_000).take_while(|number| {
-            throttle.note_wrong(&guess("root", from(*number)), start);
+            fail(&throttle, "root", from(*number), start);
             throttle.permit(&guess("root", from(*number)), start).is_ok()
         });
         assert_eq!(addresses.count(), 999);
@@ -279,14 +324,12 @@ mod tests {
     fn failure_table_is_bounded() {
         let (throttle, start) = (throttle(10), Instant::now());
         for number in 0..40_000u32 {
-            throttle.note_wrong(
-                &guess(&number.to_string(), Some(IpAddr::from(number.to_be_bytes()))),
-                start,
-            );
+            let address = Some(IpAddr::from(number.to_be_bytes()));
+            fail(&throttle, &number.to_string(), address, start);
         }
         assert!(throttle.recent.lock().unwrap().len() <= REMEMBERED_MAX);
         let off = super::tests::throttle(0);
-        off.note_wrong(&guess("root", None), start);
+        fail(&off, "root", None, start);
         assert!(off.recent.lock().unwrap().is_empty());
     }
 }

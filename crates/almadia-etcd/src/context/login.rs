@@ -56,10 +56,8 @@ impl<B: ApiBackend> ServiceContext<B> {
         if user.is_some_and(|user| user.has_no_password()) {
             return Err(ApiError::NoPasswordUser.into());
         }
-        if !self.access.passwords.verify(password, hash, permit).await? {
-            throttle.note_wrong(&attempt, Instant::now());
-            return Err(ApiError::AuthenticationFailed.into());
-        }
+        let is_correct = self.access.passwords.verify(password, hash, permit).await?;
+        throttle.finish(&attempt, is_correct, Instant::now())?;
         // Concurrent changes to other users must not invalidate a new JWT immediately.
         let now = self.auth_table();
         let is_same = now.is_enabled() && now.honours(name, auth.revision());

@@ -228,6 +228,29 @@ async fn failed_logins_are_rate_limited() {
     assert_eq!(metric(&server, "almadia_logins_refused_total").await, 2.0);
 }
 
+#[tokio::test]
+async fn concurrent_guesses_do_not_exceed_the_login_limit() {
+    let mut config = Config::default();
+    config.auth.bcrypt_cost = 4;
+    config.auth.failed_logins_max = 3;
+    let server = TestServer::with(config).await;
+    let channel = server.channel().await;
+    enable_auth(&channel).await;
+    for user in ["root", "ann", "bob", "eve"] {
+        let guesses = (0..16).map(async |guess| {
+            let mut auth = AuthClient::new(channel.clone());
+            refusal(auth.authenticate(login(user, &guess.to_string())).await)
+        });
+        let results = futures_util::future::join_all(guesses).await;
+        let count = |error| {
+            let error = of(error);
+            results.iter().filter(|result| **result == error).count()
+        };
+        assert_eq!(count(ApiError::AuthenticationFailed), 3, "{user}");
+        assert_eq!(count(ApiError::TooManyLogins), 13, "{user}");
+    }
+}
+
 /// Sends `count` incomplete large messages on one connection.
 async fn unfinished(wire: &mut RawHttp2Connection, count: u32, bytes: usize) {
     let block = header_block("/etcdserverpb.KV/Put", b"localhost", &[]);

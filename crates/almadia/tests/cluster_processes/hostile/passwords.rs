@@ -56,10 +56,8 @@ async fn password_guessing_is_throttled() {
         "{} guesses looked at, {} refused",
         guessed.looked_at, guessed.refused
     );
-    // Concurrent checks may exceed the limit: half of the processors hash.
-    let processors = std::thread::available_parallelism().map_or(1, |count| count.get());
     let minutes = began.elapsed().as_secs_f64() / 60.0;
-    let looked_at_max = LOOKED_AT_PER_MINUTE * (1.0 + minutes) + (processors / 2).max(1) as f64;
+    let looked_at_max = LOOKED_AT_PER_MINUTE * (1.0 + minutes);
     assert!(
         guessed.looked_at as f64 <= looked_at_max,
         "{} guesses were looked at, {looked_at_max:.0} may be",
