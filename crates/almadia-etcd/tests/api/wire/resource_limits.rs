@@ -198,14 +198,19 @@ fn login(name: &str, password: &str) -> pb::AuthenticateRequest {
     }
 }
 
-#[tokio::test]
-async fn failed_logins_are_rate_limited() {
+async fn with_login_limit_of_three() -> (TestServer, Channel) {
     let mut config = Config::default();
     config.auth.bcrypt_cost = 4;
     config.auth.failed_logins_max = 3;
     let server = TestServer::with(config).await;
     let channel = server.channel().await;
     enable_auth(&channel).await;
+    (server, channel)
+}
+
+#[tokio::test]
+async fn failed_logins_are_rate_limited() {
+    let (server, channel) = with_login_limit_of_three().await;
     let mut auth = AuthClient::new(channel);
     for guess in ["one", "two", "three"] {
         let wrong = refusal(auth.authenticate(login("root", guess)).await);
@@ -230,12 +235,7 @@ async fn failed_logins_are_rate_limited() {
 
 #[tokio::test]
 async fn concurrent_guesses_do_not_exceed_the_login_limit() {
-    let mut config = Config::default();
-    config.auth.bcrypt_cost = 4;
-    config.auth.failed_logins_max = 3;
-    let server = TestServer::with(config).await;
-    let channel = server.channel().await;
-    enable_auth(&channel).await;
+    let (_server, channel) = with_login_limit_of_three().await;
     for user in ["root", "ann", "bob", "eve"] {
         let guesses = (0..16).map(async |guess| {
             let mut auth = AuthClient::new(channel.clone());
